@@ -34,7 +34,8 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT = Path(__file__).resolve().parent
 MODES = ("try", "must", "no")
 # Where ziglang has wheels. Requiring it elsewhere would make the installation fail.
-ZIG_SYSTEMS, ZIG_MACHINES = ("linux", "darwin"), ("x86_64", "aarch64", "arm64")
+ZIG_SYSTEMS = ("linux", "darwin")
+ZIG_MACHINES = ("x86_64", "aarch64", "arm64")
 CYTHON_DIRECTIVES = (
     "boundscheck=True",
     "wraparound=False",  # A negative index is out of bounds.
@@ -92,20 +93,19 @@ def build_extension(kernels: dict[str, Any], module: str, output: Path) -> None:
     c_source = output.with_name(f"{module.rpartition('.')[2]}.c")
     if module == shared_module:
         # This module is large, and no inner loop calls it.
-        arguments, optimization = ["--generate-shared", str(c_source)], "-O0"
+        arguments = ["--generate-shared", str(c_source)]
+        optimization = "-O0"
     else:
         # Cython finds c_types.pxd by its module name, and an sdist has no directory `weaklink`.
         package_dir = output.parent / "weaklink/harness/base"
         package_dir.mkdir(parents=True)
         shutil.copy(kernels["C_TYPES_PATH"], package_dir)
-        arguments, optimization = (
-            [
-                *("--module-name", module, "--shared", shared_module, "-I", str(output.parent)),
-                *("-3", "--no-docstrings", "-X", ",".join(CYTHON_DIRECTIVES), "-o", str(c_source)),
-                str(kernels["source_path"](module)),
-            ],
-            "-O1",
-        )
+        arguments = [
+            *("--module-name", module, "--shared", shared_module, "-I", str(output.parent)),
+            *("-3", "--no-docstrings", "-X", ",".join(CYTHON_DIRECTIVES), "-o", str(c_source)),
+            str(kernels["source_path"](module)),
+        ]
+        optimization = "-O1"
     run_tool([sys.executable, "-m", "cython", *arguments])
     flags = [optimization, "-fwrapv", "-DNDEBUG", "-w", "-shared", "-fPIC", f"-I{include_dir}"]
     if sys.platform == "darwin":

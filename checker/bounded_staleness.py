@@ -182,7 +182,7 @@ class BoundedStalenessChecker(StagedChecker):
             budget = explanation_budget(budget, encoded.op_count)
             anomalies = [
                 make_anomaly(budget)
-                for make_anomaly in [*invalid.values()][:MAX_PLOTTED_VIOLATIONS]
+                for make_anomaly in list(invalid.values())[:MAX_PLOTTED_VIOLATIONS]
             ]
             result = result_for_invalid_keys(anomalies, len(invalid), data)
             limit = budget.exceeded_limit()
@@ -212,8 +212,11 @@ class _KeyStalenessCheck:
         ops: OperationSeq,
         backdated_ops: OperationSeq,
     ) -> None:
-        self._history, self._bounds, self.name = history, bounds, name
-        self._ops, self._backdated_ops = ops, backdated_ops
+        self._history = history
+        self._bounds = bounds
+        self.name = name
+        self._ops = ops
+        self._backdated_ops = backdated_ops
         self._model = KvModel().specialize([op.f for op in ops])
         self.chain = _find_version_order(self._model, ops, history)
         self.observations = _list_observations(self.chain) if self.chain else []
@@ -241,7 +244,8 @@ class _KeyStalenessCheck:
 
     def _decide_versions(self, max_versions: int, meter: MemoryMeter) -> KeyDecision:
         """Decide whether every read of this key is at most `max_versions` versions out of date."""
-        model, ops = self._model, self._ops
+        model = self._model
+        ops = self._ops
         if append_only.is_applicable(model, ops):
             end = yield from append_only.find_first_violation(model, ops, max_versions)
             return make_key_verdict(as_op_table(ops), end, "append-only")
@@ -257,7 +261,8 @@ class _KeyStalenessCheck:
 
     def _explain_time_bound(self, verdict: KeyVerdict, budget: CheckBudget) -> Anomaly:
         """Build the anomaly for a key whose reads are illegal even with the allowed time lag."""
-        history, bound = self._history, self._bounds.time
+        history = self._history
+        bound = self._bounds.time
         if bound is None:
             return self._explain_key(self._model, self._backdated_ops, verdict, budget)
         stale_suffix = f", more than {format_duration(bound)} earlier"
@@ -418,7 +423,8 @@ def _find_non_monotonic_read(
 def _staleness_stats(checks: Sequence[_KeyStalenessCheck], history: History) -> dict[str, Any]:
     """Count the stale reads on all keys, and measure the worst lag in versions and in time."""
     lags = [lag for check in checks for lag in _find_lagging_reads(check.observations)]
-    events, partner = history.ops, history.partner
+    events = history.ops
+    partner = history.partner
     lags_ns = (
         events[lag.read.op_id].time - events[partner[lag.first_newer.op_id]].time for lag in lags
     )
@@ -504,7 +510,8 @@ class RecentVersionsModel(Model):
     """
 
     def __init__(self, model: Model, versions: int) -> None:
-        self._model, self._versions = model, versions
+        self._model = model
+        self._versions = versions
         self.operations = model.operations
 
     def initial(self) -> Any:

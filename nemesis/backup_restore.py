@@ -58,7 +58,8 @@ class BackupRestoreNemesis:
 
     def _restore(self, view: ClusterView) -> ActionGenerator:
         """Yield the actions that stop the backed-up nodes, restore their data and restart them."""
-        nodes, self._nodes = self._nodes, ()
+        nodes = self._nodes
+        self._nodes = ()
         for node in nodes:
             if node in view.up:
                 yield (

@@ -23,7 +23,9 @@ class NodeFaultNemesis:
         self, kind: str, start_f: str, required_actions: frozenset[type], description: str = ""
     ) -> None:
         self.required_actions = required_actions
-        self._kind, self._start_f, self._description = kind, start_f, description
+        self._kind = kind
+        self._start_f = start_f
+        self._description = description
         self._affected: tuple[NodeId, ...] = ()
         self.skip_reason = ""  # Reported if a start op affects no node.
 

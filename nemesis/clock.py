@@ -28,7 +28,8 @@ from weaklink.nemesis.base import NodeFaultNemesis
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
 # By default, a jump is between 2^2 and 2^18 ms, as in Jepsen.
-MIN_JUMP_EXPONENT, MAX_JUMP_EXPONENT = (2, 18)
+MIN_JUMP_EXPONENT = 2
+MAX_JUMP_EXPONENT = 18
 
 
 class ClockJump(Struct, frozen=True):

@@ -41,7 +41,8 @@ class ResetNemesis(LinkNemesis):
 
     def __init__(self, links: Sequence[DirectedLink], *, clients: bool) -> None:
         super().__init__()
-        self._links, self._clients = links, clients
+        self._links = links
+        self._clients = clients
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         if links := self._links:
@@ -50,7 +51,7 @@ class ResetNemesis(LinkNemesis):
             self._targets, _ = target.select_nodes(op, view, rng)
             self._description = " ".join(self._targets)
             ends = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
-            links = [(a, b) for a in ends for b in ends if a != b and {a, b} & {*self._targets}]
+            links = [(a, b) for a in ends for b in ends if a != b and {a, b} & set(self._targets)]
         return [build_reset_action(tag, links)] if links else []
 
 

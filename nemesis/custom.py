@@ -47,7 +47,8 @@ from weaklink.nemesis.package import NemesisPackage, schedule_fault
 
 FaultFunction = Callable[[ClusterView, Random], Iterable[Action]]
 
-START_FAULT, STOP_FAULT = "start-fault", "stop-fault"
+START_FAULT = "start-fault"
+STOP_FAULT = "stop-fault"
 # Each takes a node. Other actions, such as WipeNode and RunAdminOp, cannot be undone.
 INVERSE_ACTIONS: dict[type, Callable[[str], Action]] = {
     KillNode: StartNode,
@@ -73,7 +74,8 @@ class CustomNemesis:
         self, fault_fn: FaultFunction, name: str, required_actions: frozenset[type]
     ) -> None:
         self.required_actions = frozenset(required_actions)
-        self._fault_fn, self._name = fault_fn, name
+        self._fault_fn = fault_fn
+        self._name = name
         self._undo_actions: list[Action] = []  # In reverse order of application.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
@@ -90,10 +92,8 @@ class CustomNemesis:
             self._undo_actions = [action for action in self._undo_actions if action not in applied]
             return fault_report.complete_stop(op, CUSTOM_FAULT, results, targets=nodes)
         self._undo_actions = [*_invert_actions(reversed(applied)), *self._undo_actions]
-        description, skip_reason = (
-            " ".join((self._name, *nodes)),
-            "the fault function returned no actions",
-        )
+        description = " ".join((self._name, *nodes))
+        skip_reason = "the fault function returned no actions"
         return fault_report.complete_start(
             op,
             CUSTOM_FAULT,

@@ -53,7 +53,8 @@ class DiskNemesis(NodeFaultNemesis):
             {type(make_action("n1")), HealDisk, *([StartNode] if disk_fault == DISK_FULL else [])}
         )
         super().__init__("disk", start_f, required_actions, description)
-        self._disk_fault, self._make_action = disk_fault, make_action
+        self._disk_fault = disk_fault
+        self._make_action = make_action
         self._crashed: tuple[NodeId, ...] = ()
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:

@@ -32,7 +32,8 @@ class ExecNemesis:
     default_duration: Nanos = 0  # The fault lasts until the command exits.
 
     def __init__(self, command: tuple[str, ...], timeout: Nanos) -> None:
-        self._command, self._timeout = command, timeout
+        self._command = command
+        self._timeout = timeout
         self._is_running = False
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:

@@ -26,7 +26,8 @@ from weaklink.nemesis import target
 from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
 from weaklink.nemesis.options import FaultDefinition, NodeTargets
 
-DEFAULT_STATUS, DEFAULT_DELAY = 503, SECOND
+DEFAULT_STATUS = 503
+DEFAULT_DELAY = SECOND
 # The statuses below 500 that say nothing about the data. A client would take 404 for a missing
 # value, or 409 for a failed comparison, and the checker would blame the system.
 TRANSIENT_STATUSES = (408, 429)
@@ -47,7 +48,8 @@ class HttpNemesis(LinkNemesis):
 
     def __init__(self, action: DisruptRequests, *, clients: bool) -> None:
         super().__init__()
-        self._action, self._clients = action, clients
+        self._action = action
+        self._clients = clients
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the action that starts the fault, or nothing if no link is selected."""

@@ -197,10 +197,8 @@ class KillAndWipeNemesis:
         self._reconfigure = reconfigure
         self._max_attempts = max_attempts
         if not reconfigure:
-            self.required_actions, self.required_operations = (
-                self.required_actions - {RunAdminOp},
-                frozenset(),
-            )
+            self.required_actions = self.required_actions - {RunAdminOp}
+            self.required_operations = frozenset()
         self._kill_nemesis = kill_nemesis or make_kill_nemesis()
         self._removed: tuple[NodeId, ...] = ()
 
@@ -273,7 +271,8 @@ class KillAndWipeNemesis:
         return fault_report.complete_stop(op, fault, results, targets=targets, evidence=counts)
 
 
-BEGIN_MOVE, FINISH_MOVE = "begin-move", "move-range"
+BEGIN_MOVE = "begin-move"
+FINISH_MOVE = "move-range"
 SLOT_COUNT = 64  # Keys hash into slots, and a move transfers a contiguous range of them.
 
 

@@ -152,7 +152,8 @@ class PartitionNemesis(LinkNemesis):
             grudge = {node: grudge[node] for node in grudge if node not in isolated}
         links = grudge_to_links(grudge)
         if not links and self._clients and isolated:
-            self._targets, self._blocked = isolated, {}
+            self._targets = isolated
+            self._blocked = {}
             self._description = f"[{' '.join(isolated)}] | clients"
             return [DropLinks(tag, client_links(isolated))]
         if not links:
@@ -262,7 +263,9 @@ class PacketNemesis(LinkNemesis):
         clients: bool = True,
     ) -> None:
         super().__init__()
-        self._effects, self._links, self._clients = effects, tuple(links), clients
+        self._effects = effects
+        self._links = tuple(links)
+        self._clients = clients
         effect_names = {
             DELAY if name == "jitter" else name for name, amount in effects.items() if amount
         }
@@ -299,7 +302,8 @@ class PacketNemesis(LinkNemesis):
 def describe_effects(effects: Mapping[str, Any]) -> str:
     """Describe packet effects for a report, such as "delay 50 ms ± 10 ms, loss 10%"."""
     parts = []
-    delay, jitter = effects.get("delay", 0), effects.get("jitter", 0)
+    delay = effects.get("delay", 0)
+    jitter = effects.get("jitter", 0)
     if delay or jitter:
         parts.append(
             f"delay {format_duration(delay)}" + (f" ± {format_duration(jitter)}" if jitter else "")
@@ -325,7 +329,7 @@ class LinkFaultOptions(FaultOptions):
 
     def directed_links(self) -> list[DirectedLink]:
         """Return both directions of each pair in `links`, without duplicates."""
-        return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
+        return list(dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a))))
 
     def _check_links(self, targets: object, roles: Sequence[str] = ()) -> Iterator[OptionError]:
         """Yield an error for each invalid pair of nodes in the fault's `links` option.
@@ -485,7 +489,8 @@ class PacketOptions(LinkFaultOptions):
 
 def packet_fault(options: PacketOptions) -> FaultDefinition:
     """Define the `packet` fault, which delays, drops, duplicates or reorders messages."""
-    links, clients = options.directed_links(), options.clients is not False
+    links = options.directed_links()
+    clients = options.clients is not False
     nemesis = PacketNemesis(options.link_shape(), links=links, clients=clients)
     return FaultDefinition(nemesis, "start-packet", "stop-packet")
 

@@ -96,7 +96,8 @@ def build_package(
     options_class = options_type(factory)
     assert options_class is not None and issubclass(options_class, FaultOptions)
     options = convert_options(options_class, entry)
-    schedule, targets = options.effective_schedule(), options.effective_targets()
+    schedule = options.effective_schedule()
+    targets = options.effective_targets()
     return schedule_fault(factory(options), schedule, targets, rng, interval, name)
 
 
@@ -192,7 +193,8 @@ def _schedule_on_trigger(
         rng: The source of randomness.
         cycle: Returns the steps of one injection, given `(start op, duration, stop op)`.
     """
-    triggers, not_before = schedule.trigger_names(), schedule.not_before
+    triggers = schedule.trigger_names()
+    not_before = schedule.not_before
 
     def get_trigger(event: Op) -> str:
         return str(event.value[0] if event.f == "role" else event.value)
@@ -201,7 +203,8 @@ def _schedule_on_trigger(
         return get_trigger(event) in triggers and event.time >= (not_before or 0)
 
     def inject(start_op: Op, event: Op) -> Iterable[Any]:
-        trigger, node = get_trigger(event), str(event.node)
+        trigger = get_trigger(event)
+        node = str(event.node)
         description = event.observed or (
             f"becomes {trigger}" if event.f == "role" else f"says {trigger}"
         )
@@ -316,10 +319,8 @@ class CompositeNemesis:
         """
         service, local_target = target.split_service(op.value.get("targets"))
         if service:
-            view, op = (
-                view.for_service(service),
-                replace(op, value={**op.value, "targets": local_target}),
-            )
+            view = view.for_service(service)
+            op = replace(op, value={**op.value, "targets": local_target})
         partitions = (*self._dropped_links.values(), *self._planned_cuts.values())
         links = {link for links in partitions for link in links}
         corrupted = frozenset[NodeId]().union(
@@ -343,7 +344,8 @@ class CompositeNemesis:
 
     def _find_admin_subject(self, op: Op) -> str | None:
         """Return what `op` asks the cluster to change, if anything."""
-        nemesis, kind = self._nemeses[op.value["package"]], find_fault_kind(op.f)
+        nemesis = self._nemeses[op.value["package"]]
+        kind = find_fault_kind(op.f)
         # A fault that stops nodes does so on time, and replaces the members when it heals.
         stops_nodes = StartNode in nemesis.required_actions and kind and op.f in kind.start_ops
         if stops_nodes or not nemesis.required_operations:

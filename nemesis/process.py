@@ -42,7 +42,8 @@ class ProcessNemesis(NodeFaultNemesis):
             frozenset({type(make_action("n1")), type(make_undo_action("n1"))}),
             description,
         )
-        self._make_action, self._make_undo_action = make_action, make_undo_action
+        self._make_action = make_action
+        self._make_undo_action = make_undo_action
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the actions that kill, stop or pause the targets, or that heal all affected nodes.

@@ -101,17 +101,13 @@ class RollingNemesis:
         default_duration: Nanos,
         rollback: UpgradeNemesis | None = None,
     ) -> None:
-        self.required_actions, self.required_operations = (
-            inner.required_actions,
-            inner.required_operations,
-        )
+        self.required_actions = inner.required_actions
+        self.required_operations = inner.required_operations
         self.default_duration = default_duration
-        self._inner, self._start_f, self._node_interval, self._rollback = (
-            inner,
-            start_f,
-            node_interval,
-            rollback,
-        )
+        self._inner = inner
+        self._start_f = start_f
+        self._node_interval = node_interval
+        self._rollback = rollback
         self._remaining: tuple[NodeId, ...] = ()  # The nodes that the rollout has not reached.
         self._retry_node: NodeId | None = None  # Remains if the pending start op is skipped.
 
@@ -121,7 +117,8 @@ class RollingNemesis:
         Each node is healed after `duration`. For an upgrade, `duration` instead separates the last
         node's upgrade from the first rollback.
         """
-        wait, hold = gen.sleep(self._node_interval), gen.sleep(duration)
+        wait = gen.sleep(self._node_interval)
+        hold = gen.sleep(duration)
 
         def for_each_node(*steps: gen.GeneratorLike) -> RolloutGenerator:
             package = fault_report.get_package_name(start_op)
@@ -157,7 +154,8 @@ class RollingNemesis:
             bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
         )
         completion = self._inner.complete_op(op, actions, results)
-        retry_node, self._retry_node = self._retry_node, None
+        retry_node = self._retry_node
+        self._retry_node = None
         if admin_op_failed or any(isinstance(it, StartNode | Reconfigure) for it in failed):
             self._remaining = ()
         elif retry_node and completion.value["state"] == "skipped":
@@ -210,11 +208,9 @@ class UpgradeNemesis:
     def __init__(
         self, new_options: Mapping[str, Any], grace_period: Nanos, *, is_permanent: bool
     ) -> None:
-        self._new_options, self._grace_period, self._is_permanent = (
-            new_options,
-            grace_period,
-            is_permanent,
-        )
+        self._new_options = new_options
+        self._grace_period = grace_period
+        self._is_permanent = is_permanent
         self._upgraded: tuple[NodeId, ...] = ()
         self._down: tuple[NodeId, ...] = ()
         self._skip_reason = ""

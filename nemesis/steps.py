@@ -41,7 +41,8 @@ from weaklink.nemesis import fault_report
 from weaklink.nemesis.http_requests import DEFAULT_STATUS, TRANSIENT_STATUSES
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
-DEFAULT_DURATION, LASTING_DURATION = SECOND, 35 * SECOND
+DEFAULT_DURATION = SECOND
+LASTING_DURATION = 35 * SECOND
 _NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
@@ -81,7 +82,8 @@ class StepNemesis:
 
     def plan_stop(self, view: ClusterView) -> Sequence[Action]:
         """Return the actions that end the fault, or that stop waiting for its step."""
-        node, mark = self._node, MarkStepFault(self.step_fault, is_active=False)
+        node = self._node
+        mark = MarkStepFault(self.step_fault, is_active=False)
         if node and self._stop_node(node) and node not in view.up:
             return [mark, StartNode(node)]
         return [mark]

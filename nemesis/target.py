@@ -66,7 +66,7 @@ def select_nodes(
     `nodes` is empty. For a target such as `minority`, the nodes are chosen at random from those
     that satisfy `is_eligible`.
     """
-    eligible = [*filter(is_eligible, view.nodes)] if is_eligible else None
+    eligible = list(filter(is_eligible, view.nodes)) if is_eligible else None
     return resolve_nodes(op.value["targets"], view, rng, eligible), explain_no_match(
         op.value["targets"]
     )

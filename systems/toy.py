@@ -219,7 +219,8 @@ class ToyNode(NodeStateMachine):
         waited only for backups that are now dead get their replies.
         """
         alive = [peer for peer in self.peers if now - self.last_contact[peer] < FAILURE_TIMEOUT]
-        previous, self.primary = self.primary, min([self.node_id, *alive])
+        previous = self.primary
+        self.primary = min([self.node_id, *alive])
         effects: list[Effect] = []
         if self.primary != previous or is_startup:
             role = "leader" if self.primary == self.node_id else "follower"
@@ -283,10 +284,8 @@ class ToyNode(NodeStateMachine):
 
     def _is_duplicate(self, request: ToyRequest) -> bool:
         """Return whether the client has already sent this request or a later one."""
-        write, rejection = (
-            self.last_write_by_client.get(request.client),
-            self.last_rejection.get(request.client),
-        )
+        write = self.last_write_by_client.get(request.client)
+        rejection = self.last_rejection.get(request.client)
         return max(write.id if write else 0, rejection.id if rejection else 0) >= request.id
 
     def _start_write(self, write: ToyWrite) -> list[Effect]:
@@ -349,12 +348,10 @@ class ToyNode(NodeStateMachine):
     def _install_state(self, state: ToyStateTransfer) -> None:
         """Replace the local state with the primary's, losing writes made during split brain."""
         self.seq = 0
-        self.last_write_by_key, self.last_write_by_client, self.last_rejection, self.log = (
-            {},
-            {},
-            {},
-            [],
-        )
+        self.last_write_by_key = {}
+        self.last_write_by_client = {}
+        self.last_rejection = {}
+        self.log = []
         for write in sorted(state.writes, key=lambda w: w.seq):
             self._apply(write)
 
@@ -378,7 +375,9 @@ class _ToyClient:
         `timeout` is the time limit of a whole operation. After a quarter of it without a reply, the
         client tries the next node.
         """
-        self.client_id, self.nodes, self.attempt_timeout = client_id, nodes, timeout // 4
+        self.client_id = client_id
+        self.nodes = nodes
+        self.attempt_timeout = timeout // 4
         self.node_index = nodes.index(home_node)
         self.request_id = 0
 

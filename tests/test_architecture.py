@@ -113,7 +113,7 @@ def test_repository_has_the_fixed_top_level_entries() -> None:
 
 
 def test_harness_has_at_most_five_top_level_modules() -> None:
-    assert len([*(ROOT / "harness").glob("*.py")]) <= 5
+    assert len(list((ROOT / "harness").glob("*.py"))) <= 5
 
 
 def test_every_harness_package_belongs_to_a_layer_or_lists_its_importers() -> None:
@@ -362,7 +362,8 @@ BROAD_HANDLER = re.compile(
 
 def find_unexplained_handlers(source: str) -> list[int]:
     """Return the lines that discard a broad exception, without a comment there or just above."""
-    lines, found = ["", *source.splitlines()], []
+    lines = ["", *source.splitlines()]
+    found = []
     for node in ast.walk(ast.parse(source)) if BROAD_HANDLER.search(source) else ():
         if isinstance(node, ast.ExceptHandler):
             # Ruff reports a name that the handler does not use.

@@ -95,7 +95,8 @@ def _make_ledger_factory(
     """
 
     def build_workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-        keys, read_ratio = numbered_keys(options.keys), options.read_ratio
+        keys = numbered_keys(options.keys)
+        read_ratio = options.read_ratio
         values = count(1)
 
         def next_op(ctx: gen.Context) -> Op:

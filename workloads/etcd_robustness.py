@@ -60,8 +60,10 @@ class EtcdOpGenerator:
     def __init__(
         self, keys: Sequence[int], rng: Random, progress_notify: bool, watch_compacted: bool
     ):
-        self._keys, self._rng = [f"key{key}" for key in keys], rng
-        self._progress_notify, self._watch_compacted = progress_notify, watch_compacted
+        self._keys = [f"key{key}" for key in keys]
+        self._rng = rng
+        self._progress_notify = progress_notify
+        self._watch_compacted = watch_compacted
         self._ids = count(1)  # Unique values and lease IDs.
         self._last_seen: dict[str, etcd_report.EtcdKeyValue] = {}
         self._leases: list[int] = []
@@ -71,7 +73,7 @@ class EtcdOpGenerator:
 
     def __call__(self, ctx: gen.Context) -> Op:
         """Return a random etcd request: a read, transaction, lease change, compaction or watch."""
-        (f,) = self._rng.choices([*OP_WEIGHTS], [*OP_WEIGHTS.values()])
+        (f,) = self._rng.choices(list(OP_WEIGHTS), list(OP_WEIGHTS.values()))
         if f == etcd_report.WATCH_F:
             return self.watch_remaining(ctx) if self._rng.random() < 0.5 else self._random_watch()
         if f == "grant":

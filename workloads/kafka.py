@@ -69,7 +69,9 @@ class KafkaOpGenerator:
     """Generates the `assign`, `poll`, `send` and `txn` operations of the Kafka workload."""
 
     def __init__(self, keys: Sequence[int], poll_ratio: float, rng: Random) -> None:
-        self._keys, self._poll_ratio, self._rng = keys, poll_ratio, rng
+        self._keys = keys
+        self._poll_ratio = poll_ratio
+        self._rng = rng
         self._values = count(1)
 
     def assign(self, ctx: gen.Context) -> Op:

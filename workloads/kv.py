@@ -40,7 +40,9 @@ from weaklink.workloads.register import (
     route_reads,
 )
 
-REGISTER, LIST, COUNTER = "register", "list", "counter"
+REGISTER = "register"
+LIST = "list"
+COUNTER = "counter"
 OPS_BY_KEY_TYPE = {
     REGISTER: frozenset({"read", "write", "cas"}),
     LIST: frozenset({"read", "append"}),
@@ -128,7 +130,8 @@ class KvOpGenerator:
 
     def __call__(self, ctx: gen.Context) -> Op:
         """Return a read or an update of a random key, suited to that key's data type."""
-        rng, mix = self._rng, self._mix
+        rng = self._rng
+        mix = self._mix
         keys = self._keys[: mix.hot_keys] if rng.random() < mix.hot_ratio else self._keys
         key = keys[int(rng.random() * len(keys))]
         if rng.random() < mix.read_ratio:
@@ -151,7 +154,8 @@ class KvOpGenerator:
 
 def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of reads, writes, compare-and-sets, appends and increments."""
-    keys, kinds = numbered_keys(options.keys), options.kinds[: options.keys]
+    keys = numbered_keys(options.keys)
+    kinds = options.kinds[: options.keys]
     mix = KvOpMix(options.read_ratio, options.cas_ratio, options.hot_ratio, options.hot_keys)
     source = KvOpGenerator(keys, kinds, mix, rng)
     ops: Any = FeedbackGenerator(source, gen.to_generator(source))

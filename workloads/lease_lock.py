@@ -98,10 +98,8 @@ def build_lease_lock_workload(
     options: LeaseLockOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload of clients that lock, write and unlock."""
-    keys, settings = (
-        numbered_keys(options.keys),
-        LeaseLockSettings(options.fenced, options.hold_time),
-    )
+    keys = numbered_keys(options.keys)
+    settings = LeaseLockSettings(options.fenced, options.hold_time)
     source = LockOpGenerator(keys, ["write"] * options.writes, rng)
     return Workload(
         name="lease-lock",

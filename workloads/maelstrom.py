@@ -46,7 +46,8 @@ from weaklink.workloads.register import (
 from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels
 from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
 
-FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY = 5, 250 * MS
+FINAL_READ_ATTEMPTS = 5
+FINAL_READ_RETRY_DELAY = 250 * MS
 RECOVERY_TIME = 10 * SECOND
 KEY_DOES_NOT_EXIST = 20
 MAX_FINAL_POLLS = 1_000  # Limits the polls that drain the logs at the end of a run.
@@ -153,16 +154,15 @@ class MaelstromWorkloadClient(RecipeClient):
                 or info completion of `op`.
         """
         response: Op = yield SubOp("rpc", {"type": rpc_type, **fields}, op.node or None)
-        error, is_indeterminate = response.error, response.type == INFO
+        error = response.error
+        is_indeterminate = response.type == INFO
         if response.type == OK:
             if not (
                 problem := _find_response_error(response.value, f"{rpc_type}_ok", response_field)
             ):
                 return response
-            error, is_indeterminate = (
-                [MALFORMED, f"answered {rpc_type!r} with {response.value}: {problem}"],
-                True,
-            )
+            error = [MALFORMED, f"answered {rpc_type!r} with {response.value}: {problem}"]
+            is_indeterminate = True
         return (info if is_indeterminate and op.f not in READ_ONLY_OPS else fail)(
             op, error, node=response.node
         )
@@ -356,7 +356,8 @@ def build_broadcast_workload(
     options: BroadcastOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload of messages that must reach every node."""
-    next_value, system_options = count().__next__, {"topology": options.topology}
+    next_value = count().__next__
+    system_options = {"topology": options.topology}
     return _build_add_read_workload(
         "broadcast",
         options,
@@ -400,7 +401,8 @@ class MaelstromTxnGenerator:
     """Generates transactions of reads and `write_f` micro-operations (`append` or `w`)."""
 
     def __init__(self, options: MaelstromTransactionsOptions, rng: Random, write_f: str) -> None:
-        self._rng, self._write_f = rng, write_f
+        self._rng = rng
+        self._write_f = write_f
         self._max_txn_length = options.max_txn_length
         self._max_writes_per_key = options.max_writes_per_key
         self._fresh_keys = count(1)

@@ -24,7 +24,9 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
-PUT, TAKE, ACK = "put", "take", "got"
+PUT = "put"
+TAKE = "take"
+ACK = "got"
 
 
 class LogBackedQueueClient(OpAdapter):
@@ -112,7 +114,8 @@ def _make_queue_factory(
     """
 
     def build_workload(options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-        keys, put_ratio = numbered_keys(options.keys), options.put_ratio
+        keys = numbered_keys(options.keys)
+        put_ratio = options.put_ratio
         values = count(1)
 
         def next_op(ctx: gen.Context) -> Op:

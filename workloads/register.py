@@ -59,7 +59,9 @@ class RegisterOpGenerator:
         rng: Random,
         values: Iterator[int] | None = None,
     ) -> None:
-        self._keys, self._mix, self._rng = keys, mix, rng
+        self._keys = keys
+        self._mix = mix
+        self._rng = rng
         self._values = count(1) if values is None else values
         self._recent_values: dict[int, list[Any]] = {key: [None] for key in keys}  # newest last
 
@@ -175,7 +177,8 @@ def _build_workload(
     name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterOptions, cas_ratio: float
 ) -> Workload:
     """Build a register workload in which `cas_ratio` of the updates are compare-and-sets."""
-    keys, read_ratio = numbered_keys(options.keys), options.read_ratio
+    keys = numbered_keys(options.keys)
+    read_ratio = options.read_ratio
     source = RegisterOpGenerator(
         keys, RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio)), rng
     )
@@ -226,7 +229,10 @@ class PinnedReadGenerator:
     """
 
     def __init__(self, keys: Sequence[int], target: str, nodes: Sequence[NodeId], rng: Random):
-        self._keys, self._target, self._nodes, self._rng = keys, target, nodes, rng
+        self._keys = keys
+        self._target = target
+        self._nodes = nodes
+        self._rng = rng
         self._roles: dict[NodeId, str] = {}
 
     def __call__(self, ctx: gen.Context) -> Op:
@@ -235,7 +241,8 @@ class PinnedReadGenerator:
         The target is either a node's name or a role such as "leader". For a role, a random node
         with that role is chosen, or any node if none has the role.
         """
-        key, node = self._keys[int(self._rng.random() * len(self._keys))], self._target
+        key = self._keys[int(self._rng.random() * len(self._keys))]
+        node = self._target
         if node not in self._nodes:
             candidates = [
                 name for name in self._nodes if self._roles.get(name) == node
@@ -262,7 +269,8 @@ def route_reads(
         ops = gen.map(RoundRobinReadRouter(nodes), ops)
     if options.readers is UNSET:
         return ops, frozenset()
-    threads, node = options.readers.threads, options.readers.node
+    threads = options.readers.threads
+    node = options.readers.node
     readers = PinnedReadGenerator(keys, node, nodes, rng)
     reads = gen.to_generator(readers)
     if node in nodes:

@@ -73,7 +73,8 @@ def build_sequential_workload(
     It checks sequential consistency. The first reads go to each node in turn, so that every node is
     used.
     """
-    subkey_count, read_ratio = options.parts, options.read_ratio
+    subkey_count = options.parts
+    read_ratio = options.read_ratio
     last_key, unvisited_nodes = 0, iter(nodes)
 
     def next_op(ctx: gen.Context) -> Op:

@@ -85,7 +85,8 @@ class SetOptions(WorkloadOptions):
 
 def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build the `set` workload. Its final reads are repeated until all nodes agree."""
-    keys, read_ratio = numbered_keys(options.keys), options.read_ratio
+    keys = numbered_keys(options.keys)
+    read_ratio = options.read_ratio
     elements = count(1)
 
     def next_op(ctx: gen.Context) -> Op:

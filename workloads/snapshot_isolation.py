@@ -74,7 +74,8 @@ class BankOptions(WorkloadOptions):
 def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build the `bank` workload. Accounts start empty, and may be overdrawn."""
     accounts = list(range(options.accounts))
-    read_ratio, max_transfer = options.read_ratio, options.max_transfer
+    read_ratio = options.read_ratio
+    max_transfer = options.max_transfer
 
     def next_op(ctx: gen.Context) -> Op:
         if rng.random() < read_ratio:

@@ -23,7 +23,8 @@ class _LoadOpGenerator:
     """Generates operations on keys 1 to `key_count`, with unique, increasing values."""
 
     def __init__(self, key_count: int, rng: Random) -> None:
-        self._key_count, self._rng = key_count, rng
+        self._key_count = key_count
+        self._rng = rng
         self._values = count(1)
 
     def read(self, ctx: gen.Context) -> Op:

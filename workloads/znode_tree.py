@@ -74,7 +74,8 @@ class TreeOptions(WorkloadOptions):
 
     def list_optional_operations(self) -> list[str]:
         """Return the operation types that have a separate ratio, unless they never occur."""
-        reads, updates = self.read_ratio, 1 - self.read_ratio
+        reads = self.read_ratio
+        updates = 1 - self.read_ratio
         ratios = {
             "sync": reads * self.syncs,
             "multi": updates * self.multis,
@@ -90,7 +91,9 @@ class ZnodeOpGenerator:
         self, leaf_names: Sequence[str], nodes: Sequence[NodeId], options: TreeOptions, rng: Random
     ) -> None:
         self.tree = ZnodeTreeEstimate(PARENTS, leaf_names)
-        self._nodes, self._options, self._rng = nodes, options, rng
+        self._nodes = nodes
+        self._options = options
+        self._rng = rng
         self._values = count(1)
         self._pending: dict[Any, Op] = {}  # The open operation of each process.
         self._synced_nodes: dict[Any, Any] = {}  # The target node of each process's last sync.
@@ -104,7 +107,8 @@ class ZnodeOpGenerator:
             if ctx.free >> bit & 1 and ctx.processes[bit] == process:
                 del self._synced_nodes[process]
                 return self._random_read(process, node)
-        rng, options = self._rng, self._options
+        rng = self._rng
+        options = self._options
         self._op_count += 1
         if self._op_count % CATCH_UP_PERIOD == 0 and (lagging := self._list_lagging_types()):
             f = rng.choice(lagging)
@@ -147,7 +151,8 @@ class ZnodeOpGenerator:
         A `process` of -1 means any free client, and a `node` of UNSET means the client's own
         server.
         """
-        rng, tree = self._rng, self.tree
+        rng = self._rng
+        tree = self.tree
         f = rng.choice(READ_OPS)
         if f == "getChildren":
             choices = (("/",), tree.leaves, tree.parents, tree.parents, tree.parents)
@@ -159,7 +164,8 @@ class ZnodeOpGenerator:
 
     def _random_path(self, prefer_existing: bool) -> str:
         """Return a random znode path that probably exists, or probably not, as requested."""
-        tree, rng = self.tree, self._rng
+        tree = self.tree
+        rng = self._rng
         roll = rng.random()
         if roll < 0.1:
             return tree.choose_path(tree.parents, prefer_existing, rng)
@@ -170,7 +176,8 @@ class ZnodeOpGenerator:
     # --- updates
 
     def _random_update(self) -> Op:
-        rng, options = self._rng, self._options
+        rng = self._rng
+        options = self._options
         roll = rng.random()
         if not any(self.tree.exists(path) for path in self.tree.parents):
             return invoke(*self._make_create(rng.choice(self.tree.parents), ""))
@@ -195,7 +202,8 @@ class ZnodeOpGenerator:
 
     def _random_create(self) -> tuple[str, list[Any]]:
         """Return `("create", arguments)` for a random persistent, ephemeral or sequential znode."""
-        rng, tree = self._rng, self.tree
+        rng = self._rng
+        tree = self.tree
         roll = rng.random()
         if roll < 0.25:
             parent = tree.choose_path(tree.parents, True, rng)
@@ -217,7 +225,8 @@ class ZnodeOpGenerator:
 
     def _random_version(self, path: str) -> int:
         """Return `ANY_VERSION`, the last known version of `path`, or occasionally a wrong one."""
-        rng, version = self._rng, self.tree.versions.get(path, 0)
+        rng = self._rng
+        version = self.tree.versions.get(path, 0)
         roll = rng.random()
         return (
             ANY_VERSION if roll < 0.5 else version if roll < 0.9 else version + rng.choice((-1, 1))
@@ -238,7 +247,8 @@ class ZnodeOpGenerator:
 
     def _random_sub_ops(self) -> list[MultiSubOp]:
         """Return one random operation for a `multi` transaction, or two on the same znode."""
-        rng, tree = self._rng, self.tree
+        rng = self._rng
+        tree = self.tree
         roll = rng.random()
         if roll < 0.2:
             path = self._random_path(prefer_existing=True)
@@ -292,7 +302,8 @@ class _FinalTreeReads:
     """
 
     def __init__(self, tree: ZnodeTreeEstimate, nodes: Sequence[NodeId]) -> None:
-        self._tree, self._nodes = tree, nodes
+        self._tree = tree
+        self._nodes = nodes
         self._done = False
 
     def __call__(self, ctx: gen.Context) -> Any:

@@ -341,7 +341,8 @@ class ResendsAfterNew(SendsOnlyNew):
         for write in entry.writes:
             cell = self.store.versions_for(write.key)
             if entry.seq <= self.store.committed_seq:
-                cell.value, cell.version = write.value, write.version
+                cell.value = write.value
+                cell.version = write.version
             else:
                 cell.dirty[write.version] = write.value
 
@@ -404,7 +405,8 @@ class OldTailCommits(CraqNode):
     was_tail = False
 
     def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
-        old_epoch, was_tail = self.epoch, self.is_synced and self.position.is_tail
+        old_epoch = self.epoch
+        was_tail = self.is_synced and self.position.is_tail
         effects = super()._enter_epoch(config, now)
         if self.epoch > old_epoch:
             self.was_tail = was_tail and bool(self.position.successor)
@@ -631,7 +633,8 @@ class OneKeyAtATime(CraqNode):
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         effects = list(super().on_timer(name, now))
-        deferred, self._deferred_writes = self._deferred_writes, []
+        deferred = self._deferred_writes
+        self._deferred_writes = []
         for write in deferred if self.position.is_head else ():
             version = self.store.versions_for(write.key).latest_version + 1
             entry = ChainEntry(

@@ -88,7 +88,8 @@ class TrustsCatchUp(ReplicaCatchUp):
     """Does not notify the staleness tracker when catch-up completes."""
 
     def _become_synced(self, now: Nanos) -> list[Effect]:
-        saved, self.read_path.staleness = self.read_path.staleness, None
+        saved = self.read_path.staleness
+        self.read_path.staleness = None
         effects = super()._become_synced(now)
         self.read_path.staleness = saved
         return effects
@@ -100,7 +101,8 @@ class TreatsCatchUpAsFresh(CraqNode):
     catch_up_type = TrustsCatchUp
 
     def persist(self, entries: tuple[ChainEntry, ...], now: Nanos) -> list[Effect]:
-        saved, self.is_synced = self.is_synced, True
+        saved = self.is_synced
+        self.is_synced = True
         effects = super().persist(entries, now)
         self.is_synced = saved
         return effects
@@ -165,7 +167,8 @@ class SyncsSuccessorEarly(TruncatesToPredecessor):
     def on_log_sync_request(
         self, source: NodeId, request: LogSyncRequest, now: Nanos
     ) -> list[Effect]:
-        saved, self.node.is_synced = self.node.is_synced, True
+        saved = self.node.is_synced
+        self.node.is_synced = True
         effects = super().on_log_sync_request(source, request, now)
         self.node.is_synced = saved
         return effects
@@ -178,7 +181,8 @@ class ClaimsCurrentEpoch(TruncatesToPredecessor):
     """Claims that a spare's whole log belongs to the current epoch of its new chain."""
 
     def _make_catch_up_request(self) -> Effect:
-        node, last = self.node, self.node.store.last_seq
+        node = self.node
+        last = self.node.store.last_seq
         epoch_ranges = ((node.epoch, last),) if last else ()
         return Send(node.position.tail, CatchUpRequest(node.epoch, self.request_id, epoch_ranges))
 
@@ -360,7 +364,8 @@ class QueriesTailDuringMove(SlotMigrator):
     """Queries the tail for every read of a key that is being migrated."""
 
     def is_ownership_committed(self, key: Any) -> bool:
-        move, position = self.node.layout.migration, self.node.position
+        move = self.node.layout.migration
+        position = self.node.position
         if move is not None and not position.is_tail and move.includes_slot(key_to_slot(key)):
             return False
         return super().is_ownership_committed(key)

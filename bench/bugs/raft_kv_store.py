@@ -121,7 +121,8 @@ class ReadsBeforeApply(KvReplica):
     def _on_write(self, source: str, write: KvWrite[Any]) -> None:
         is_applied = self.machine.dedup.find(write.client, write.seq) is not None
         if isinstance(write.command, Txn) and source not in self.all_nodes and not is_applied:
-            get_value, keys = self.machine.values.get, self._select_early_keys(write.command.parts)
+            get_value = self.machine.values.get
+            keys = self._select_early_keys(write.command.parts)
             self._early_reads[write.client, write.seq] = {key: get_value(key) for key in keys}
         super()._on_write(source, write)
 
@@ -210,8 +211,11 @@ def disable_leases(system: Any) -> Any:
     return copy_with(system, timeouts=replace(system.timeouts, lease=0))
 
 
-KV_PLAN, TXN_PLAN, LEASE_PLAN = "raft-kv", "raft-txn", "raft-lease"
-HANDOVER_PLAN, STICKINESS_PLAN = "raft-handover", "raft-steadfast"
+KV_PLAN = "raft-kv"
+TXN_PLAN = "raft-txn"
+LEASE_PLAN = "raft-lease"
+HANDOVER_PLAN = "raft-handover"
+STICKINESS_PLAN = "raft-steadfast"
 
 VARIANTS: dict[str, SeededVariant] = {
     "append-twice": safety_bug(

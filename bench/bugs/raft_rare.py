@@ -187,7 +187,8 @@ class SkipsKnownIndices(RaftNode[Any]):
     """
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> None:
-        last, kept_records = 0, []
+        last = 0
+        kept_records = []
         for record in records:
             if isinstance(record, SnapshotRecord):
                 last = record.snapshot_index + len(record.entries)

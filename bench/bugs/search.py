@@ -28,7 +28,9 @@ from weaklink.harness.store.run_result import RunResult
 
 # Bugs that the first search detects in fewer than QUICK_HIT_TRIALS trials are cheap enough to
 # search for more often.
-QUICK_HIT_TRIALS, SEARCHES_IF_QUICK, SEARCHES_IF_SLOW = (30, 10, 3)
+QUICK_HIT_TRIALS = 30
+SEARCHES_IF_QUICK = 10
+SEARCHES_IF_SLOW = 3
 
 
 class BugTrial(Struct, frozen=True, omit_defaults=True):
@@ -112,7 +114,7 @@ class TrialLog:
             with suppress(msgspec.MsgspecError):  # An interrupt can tear the last line.
                 trial = msgspec.json.decode(line, type=BugTrial)
                 trials[trial.search_index, trial.number] = trial
-        self.trials = [*trials.values()]
+        self.trials = list(trials.values())
 
     def add(self, trial: BugTrial) -> None:
         """Record a trial in memory and in the file."""
@@ -141,7 +143,8 @@ def search_for_bug(
         fuzz_seed: If given, generate each trial's plan from `plans`, starting with this seed, and
             run only one search.
     """
-    search_index, fuzz = 0, fuzz_seed is not None
+    search_index = 0
+    fuzz = fuzz_seed is not None
     while search_index < (1 if fuzz else _count_required_searches(trial_log.trials, max_trials)):
         completed = [
             t for t in trial_log.trials if t.search_index == search_index and t.number < max_trials
@@ -235,7 +238,8 @@ def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
         for name, check in result.results.items()
         if check.verdict == Verdict.INVALID and check.expected != Verdict.INVALID
     ]
-    name, cause = "", ""
+    name = ""
+    cause = ""
     if violations:  # An invariant violation ends the run, so it takes precedence over other checks.
         name, check = next((v for v in violations if v[0] == "invariants"), violations[0])
         cause = check.message or f"{name} {check.verdict}, expected {check.expected}"

@@ -220,7 +220,8 @@ class WatchAfterReply(ZooKeeperServer):
     def on_service_timer(self, name: str) -> None:
         """Send the queued events."""
         super().on_service_timer(name)
-        delayed, self._delayed_events = getattr(self, "_delayed_events", []), []
+        delayed = getattr(self, "_delayed_events", [])
+        self._delayed_events = []
         for session, (kind, path), position in delayed:
             connection = self.connections.get(session)
             if connection is not None:
@@ -372,7 +373,8 @@ class ZxidReuse(ZooKeeperStateMachine):
     def apply(self, entry: RaftEntry[Any], zxid: int) -> AppliedWrite:
         index = zxid & 0xFFFFFFFF
         if entry.term != self._term:
-            self._term, self._term_base_index = entry.term, index - 1
+            self._term = entry.term
+            self._term_base_index = index - 1
         return super().apply(entry, 1 << 32 | (index - self._term_base_index))
 
 

@@ -31,7 +31,9 @@ class CountsSilenceFromSnapshot(ZooKeeperServer):
     def on_caught_up(self) -> None:
         super().on_caught_up()
         if self.session_tracker is not None and self._snapshot_times:
-            tracker, times, self._snapshot_times = self.session_tracker, self._snapshot_times, None
+            tracker = self.session_tracker
+            times = self._snapshot_times
+            self._snapshot_times = None
             tracker._last_heard_at = times | tracker._last_heard_at
 
 

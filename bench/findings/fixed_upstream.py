@@ -134,7 +134,7 @@ def main() -> int:
     # Adopt orphaned descendants, so that their CPU time is counted.
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     new_batches = []
-    for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & {*args.bugs}):
+    for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & set(args.bugs)):
         for batch in search_bug(bug, args):
             new_batches.append(batch)
             with RUN_LOG_PATH.open("a") as file:
@@ -212,7 +212,8 @@ def install_release(bug: UpstreamBug, release: str) -> Path:
 @contextmanager
 def use_release(bug: UpstreamBug, release: str) -> Iterator[str]:
     """Make runs use a release, and yield the shell assignment that does the same."""
-    name, directory = "PATH" if bug.python else "NODE_PATH", install_release(bug, release)
+    name = "PATH" if bug.python else "NODE_PATH"
+    directory = install_release(bug, release)
     with mock.patch.dict(os.environ, {name: f"{directory}:{os.environ.get(name, '')}"}):
         yield f"{name}={directory}:${name}"
 
@@ -229,7 +230,9 @@ def search_version(
 
     The search also stops on Ctrl-C and, for the buggy release, at the first reproduction.
     """
-    exit_codes, failures, reproductions = Counter[int](), dict[str, int](), 0
+    exit_codes = Counter[int]()
+    failures = dict[str, int]()
+    reproductions = 0
     with use_release(bug, release) as assignment, suppress(KeyboardInterrupt):
         start_cpu_s = read_cpu_seconds()
         for seed, plan, repro_command in runs:
@@ -337,7 +340,8 @@ def read_cpu_seconds() -> float:
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
-    ticks, pids = 0, [os.getpid()]
+    ticks = 0
+    pids = [os.getpid()]
     while pids:
         directory = Path(f"/proc/{pids.pop()}")
         with suppress(OSError):  # The process has just exited.
@@ -351,7 +355,8 @@ def read_cpu_seconds() -> float:
 
 def write_tables() -> None:
     """Replace the tables in the documentation page, one for each section of the YAML file."""
-    batches, sections = load_batches(), iter(load_bugs().values())
+    batches = load_batches()
+    sections = iter(load_bugs().values())
 
     def format_table(_: re.Match[str]) -> str:
         rows = (

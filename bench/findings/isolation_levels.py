@@ -86,7 +86,8 @@ def main() -> None:
 
 
 def _measure_row(case: IsolationCase, runs: int, seconds: int) -> str:
-    strongest_levels, anomalies = [], set[str]()
+    strongest_levels = []
+    anomalies = set[str]()
     for nemesis in ((), (KILL_FAULT,)):
         results = [_run_case(case, nemesis, seed, seconds) for seed in range(1, runs + 1)]
         strongest_levels.append(_format_strongest_level(case, results))

@@ -47,7 +47,8 @@ PAGE_BY_PLAN_DIR = {
 TABLE_HEADER = (
     "| plan | lines | expected | runs as expected | median | worst |\n|---|---|---|---|---|---|\n"
 )
-EXPECTED, KILLED = "as expected", "killed midway"
+EXPECTED = "as expected"
+KILLED = "killed midway"
 CLEANUP_TIMEOUT_S = 15.0  # How long a run's processes may take to exit after it ends.
 RESOURCE_LIST_COMMANDS = (
     ("ip", "netns", "list"),
@@ -80,7 +81,8 @@ def main() -> int:
         for plan_dir in PAGE_BY_PLAN_DIR
         for plan in sorted((ROOT / "plans" / plan_dir).glob("*.yaml"))
     ]
-    resources_before, past_runs = _list_host_resources(), load_runs()
+    resources_before = _list_host_resources()
+    past_runs = load_runs()
     new_runs: list[ReproductionRun] = []
     for run in run_campaign(plans, past_runs, args.jobs, time.monotonic() + 60 * args.minutes):
         with RUN_LOG_PATH.open("a") as file:

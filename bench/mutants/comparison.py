@@ -95,7 +95,7 @@ def summarize_measurements(measurements: Sequence[SearchMeasurement]) -> list[st
     lines = []
     for version, searches in by_version.items():
         hits = [it.bug for it in searches if it.detection]
-        line = f"{version}: found {len({*hits})} bugs, in {len(hits)} of {len(searches)} searches"
+        line = f"{version}: found {len(set(hits))} bugs, in {len(hits)} of {len(searches)} searches"
         if times := [it.cpu_s for it in searches if it.bug in hard]:
             line += f"; {geometric_mean(times):.1f} s for the {len(hard)} hard ones"
         lines.append(line)

@@ -40,7 +40,7 @@ class SourceEdit(Struct, frozen=True, omit_defaults=True):
 
 def list_edits(source: str) -> list[SourceEdit]:
     """Return every edit of a module's functions, except those of constructors and assertions."""
-    return [*_locate_edits(source)]
+    return list(_locate_edits(source))
 
 
 def apply_edit(source: str, edit: SourceEdit) -> str:
@@ -55,7 +55,8 @@ def apply_edit(source: str, edit: SourceEdit) -> str:
 
 
 def _locate_edits(source: str) -> dict[SourceEdit, ast.expr | ast.stmt]:
-    located, counts = {}, Counter[SourceEdit]()
+    located = {}
+    counts = Counter[SourceEdit]()
     for function, node in _walk(ast.parse(source), ""):
         for operator, target, after in _mutate(node):
             edit = SourceEdit(function, operator, ast.unparse(target), after)

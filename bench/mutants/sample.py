@@ -77,7 +77,8 @@ def draw_sample(seed: int) -> Iterator[ProtocolMutant]:
         Random(seed).shuffle(candidates)
         survivors = (it for it in candidates if _survives(it.system, it.build_sources(ROOT)))
         for index, mutant in enumerate(islice(survivors, len(GROUP_SEQUENCE))):
-            name, group = f"{system}-{index:02}", GROUP_SEQUENCE[index]
+            name = f"{system}-{index:02}"
+            group = GROUP_SEQUENCE[index]
             yield ProtocolMutant(name, group, system, mutant.module, mutant.edit)
 
 

@@ -25,7 +25,10 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 
 # Service times and message latency from section 5.1.
-QUERY_MS, UPDATE_MS, FORWARD_MS, MESSAGE_MS = 5, 50, 20, 1
+QUERY_MS = 5
+UPDATE_MS = 50
+FORWARD_MS = 20
+MESSAGE_MS = 1
 
 # --- section 5.1: latency without contention
 
@@ -219,7 +222,8 @@ def _measure_outage(runner: ExperimentRunner) -> ClaimMeasurement:
         for seed in SEEDS
     ]
     waits_by_seed = [_compute_client_waits(phases) for phases in phases_by_seed]
-    phases, waits = phases_by_seed[0], waits_by_seed[0]
+    phases = phases_by_seed[0]
+    waits = waits_by_seed[0]
     _plot_outage(runner, waits)
     return ClaimMeasurement(
         paper="message delays after the master's decision: head 2, middle 4, tail 2",

@@ -244,7 +244,7 @@ def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SERVICE_TIMES,
         numbers_agree=min(speedups) > 1
         and messages["CRAQ", "read"].total < messages["Raft", "read"].total,
-        conditions=(expect_verdict([*runs.values()], "linearizable"),),
+        conditions=(expect_verdict(list(runs.values()), "linearizable"),),
         note="Each system has three nodes. The results are the messages per operation for a "
         "client that is connected to a non-leader node, the read and write latencies with one "
         "client, and the "

@@ -162,7 +162,8 @@ def _row_path(directory: Path, name: str) -> Path:
 def _measure_and_save(directory: Path, name: str) -> ClaimRow:
     """Measure the named claim, save its row as JSON, and return the row."""
     claim = next(claim for claim in CLAIMS if claim.name == name)
-    start, start_cpu = time.monotonic(), time.process_time()
+    start = time.monotonic()
+    start_cpu = time.process_time()
     try:
         result = _measure_claim(claim, directory)
         wall_s, cpu_s = (
@@ -180,7 +181,8 @@ def _measure_and_save(directory: Path, name: str) -> ClaimRow:
 
 def _measure_claim(claim: PaperClaim, directory: Path) -> ClaimRow:
     runner = ExperimentRunner(directory, directory / "runs")
-    measurement, condition = None, Conclusion()
+    measurement = None
+    condition = Conclusion()
     try:
         measurement = claim.measure(runner)
     except TooFewSamplesError as error:

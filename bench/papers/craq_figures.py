@@ -110,9 +110,12 @@ MIXED_PLAN = "craq-mixed"
 WRITE_RATES = (0, 10, 25, 50, 100, 150, 200, 250)  # Writes per second.
 PLAIN_WRITE_RATES = (0, 100, 250)
 # Reads per second in the paper.
-PAPER_READS_NO_WRITES, PAPER_READS_SATURATED, PAPER_READS_PLAIN = (59_882, 39_873, 20_430)
+PAPER_READS_NO_WRITES = 59_882
+PAPER_READS_SATURATED = 39_873
+PAPER_READS_PLAIN = 20_430
 # At saturation, as fractions of PAPER_READS_NO_WRITES.
-PAPER_CLEAN_FRACTION, PAPER_DIRTY_FRACTION = 0.254, 0.423
+PAPER_CLEAN_FRACTION = 0.254
+PAPER_DIRTY_FRACTION = 0.423
 MIXED_TOLERANCE = 0.10
 
 
@@ -147,8 +150,10 @@ def _measure_point(
 def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
     measured = [_measure_point(runner, rate) for rate in WRITE_RATES]
     plain = [_measure_point(runner, rate, plain=True) for rate in PLAIN_WRITE_RATES]
-    first, last = measured[0], measured[-1]
-    clean, dirty = (last.reads - last.dirty) / first.reads, last.dirty / first.reads
+    first = measured[0]
+    last = measured[-1]
+    clean = (last.reads - last.dirty) / first.reads
+    dirty = last.dirty / first.reads
     _plot_mixed_load(runner, measured, plain)
     return ClaimMeasurement(
         paper="reads/s of CRAQ-3 fall from 59,882 to 39,873, while CR-3 stays at 20,430; at "
@@ -221,10 +226,8 @@ def _plot_mixed_load(
             "clean": [(p.reads - p.dirty) / baseline for p in measured],
             "dirty": [p.dirty / baseline for p in measured],
         }
-        colors, paper_fractions = (
-            {"clean": plot.GREEN, "dirty": plot.ORANGE},
-            {"clean": PAPER_CLEAN_FRACTION, "dirty": PAPER_DIRTY_FRACTION},
-        )
+        colors = {"clean": plot.GREEN, "dirty": plot.ORANGE}
+        paper_fractions = {"clean": PAPER_CLEAN_FRACTION, "dirty": PAPER_DIRTY_FRACTION}
         for kind, line in fractions.items():
             right.plot(rates, line, "o-", color=colors[kind], label=f"{kind}, ours")
             right.plot(
@@ -251,7 +254,10 @@ LATENCY_WINDOW = MeasurementWindow(50 * MS, 1 * SECOND)
 MIN_SAMPLES = 20
 LIVE_PLAN = "craq-latency-live"
 LIVE_WINDOW = MeasurementWindow(1 * SECOND, 3 * SECOND)
-CLEAN, DIRTY, WRITE3, WRITE6 = "clean read", "dirty read", "write, chain of 3", "write, chain of 6"
+CLEAN = "clean read"
+DIRTY = "dirty read"
+WRITE3 = "write, chain of 3"
+WRITE6 = "write, chain of 6"
 PAPER_MS = {CLEAN: 0.49, DIRTY: 0.98, WRITE3: 2.05, WRITE6: 4.51}  # Medians.
 LATENCY_COLORS = dict(zip(PAPER_MS, (plot.GREEN, plot.ORANGE, plot.BLUE, plot.PURPLE), strict=True))
 
@@ -297,7 +303,8 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
 
 def _measure_live_latency(runner: ExperimentRunner) -> ClaimMeasurement:
     read_only = runner.run_live(LIVE_PLAN, "workload.writers=0", "concurrency=3")
-    three, six = runner.run_live(LIVE_PLAN), runner.run_live(LIVE_PLAN, "nodes=6")
+    three = runner.run_live(LIVE_PLAN)
+    six = runner.run_live(LIVE_PLAN, "nodes=6")
     mixed_reads = select_ok_calls(three, "read", LIVE_WINDOW)
     calls = {
         CLEAN: select_ok_calls(read_only, "read", LIVE_WINDOW),

@@ -64,7 +64,8 @@ class ExperimentRun(Struct, frozen=True):
 
         A run without an expected anomaly does not refute that the anomaly is possible.
         """
-        verdict, outcome = self.verdict(checker), self.checks.get(checker)
+        verdict = self.verdict(checker)
+        outcome = self.checks.get(checker)
         if verdict == expected:
             return Conclusion()
         status = ClaimStatus.VIOLATED if verdict == Verdict.INVALID else ClaimStatus.UNKNOWN
@@ -129,7 +130,8 @@ class ExperimentRunner:
         loaded = self.load_plan(plan, *overrides) if isinstance(plan, str) else plan
         loaded = replace(loaded, seed=seed, driver=DriverMode.SIM)
         built = build.assemble_test(loaded)
-        message_trace, config = MessageTrace(), built.driver_config
+        message_trace = MessageTrace()
+        config = built.driver_config
         if trace:
             assert isinstance(config.system, StateMachineSystem)
             system = TracedSystem(config.system, message_trace.events.append)
@@ -196,7 +198,8 @@ SERVICE_TIMES = "simulation with service times"  # Each message type has a proce
 LIVE = "live"  # Real processes on this machine.
 METHODS = (EXACT_COUNT, SIMULATION, SERVICE_TIMES, LIVE)
 
-LECTURE, FIGURE = "lecture", "figure"
+LECTURE = "lecture"
+FIGURE = "figure"
 
 
 class ClaimMeasurement(Struct, frozen=True):

@@ -65,7 +65,8 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
     }
     _plot_slow_replica(runner, runs)
     increase_ms = {name: during - before for name, (before, during) in medians.items()}
-    chains, quorum_systems = ("chain", "CRAQ"), ("Raft", "ZooKeeper-like")
+    chains = ("chain", "CRAQ")
+    quorum_systems = ("Raft", "ZooKeeper-like")
     return ClaimMeasurement(
         paper="one slow replica delays every write of a chain; a quorum system waits only "
         "for the fastest majority",

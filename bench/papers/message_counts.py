@@ -19,7 +19,8 @@ from weaklink.harness.history.node_state import NodeId
 
 MIN_IDLE_GAP: Nanos = 30 * MS  # After this idle time, an operation's messages have all arrived.
 # The plans run for 30 s; the cluster is stable by 12 s.
-WINDOW_START, WINDOW_END = (12 * SECOND, 28 * SECOND)
+WINDOW_START = 12 * SECOND
+WINDOW_END = 28 * SECOND
 
 
 CountsByNodeAndKind = dict[tuple[NodeId, str], Fraction]

@@ -25,7 +25,8 @@ from bench.papers.experiment import (
 from bench.papers.message_counts import count_messages
 from weaklink.harness.contracts.checker import Verdict
 
-SEEDS, FEW_SEEDS = range(1, 11), range(1, 6)
+SEEDS = range(1, 11)
+FEW_SEEDS = range(1, 6)
 ENSEMBLE_SIZES = (3, 5, 7)
 
 
@@ -39,10 +40,8 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         count_messages(runner, plan, f"nodes={n}", *make_overrides(0)) for n in ENSEMBLE_SIZES
     ]
     partition_runs = runner.simulate_seeds("zookeeper-stale-reads", seeds=SEEDS)
-    stale_reads, total_reads = (
-        sum(len(find_stale_reads(run)) for run in partition_runs),
-        count_ok_ops(partition_runs, "read"),
-    )
+    stale_reads = sum(len(find_stale_reads(run)) for run in partition_runs)
+    total_reads = count_ok_ops(partition_runs, "read")
     guarantee_runs = runner.simulate_seeds("zookeeper-guarantee", seeds=SEEDS)
     leader_sent = [counts.max_sent("AppendEntries", "CommitNotice") for counts in writes]
     return ClaimMeasurement(
@@ -143,7 +142,8 @@ def _count_mixed_reads(runs: Iterable[ExperimentRun]) -> int:
 def _measure_ready_file(runner: ExperimentRunner) -> ClaimMeasurement:
     watched = runner.simulate_seeds("recipes/config", seeds=FEW_SEEDS)
     unwatched = runner.simulate_seeds("recipes/config-without-watch", seeds=FEW_SEEDS)
-    mixed_with_watch, mixed = _count_mixed_reads(watched), _count_mixed_reads(unwatched)
+    mixed_with_watch = _count_mixed_reads(watched)
+    mixed = _count_mixed_reads(unwatched)
     return ClaimMeasurement(
         paper="a client that sees the ready znode reads a complete configuration; a client "
         "that watches it is notified of its deletion before seeing any part of the "

@@ -30,9 +30,11 @@ THROUGHPUT_WINDOW = MeasurementWindow(120 * MS, 220 * MS)
 PAPER_READS = {3: 87_000, 5: 165_000, 7: 257_000, 9: 296_000, 13: 460_000}  # Table 1, 100 % reads.
 PAPER_WRITES = {3: 21_000, 5: 18_000, 7: 14_000, 9: 12_000, 13: 8_000}  # 0 % reads.
 ENDPOINT_TOLERANCE = 0.2
-FITTED_SIZES, FITTED_READ_RATIOS = (3, 5), (0.0, 0.5, 0.6, 0.7, 1.0)
+FITTED_SIZES = (3, 5)
+FITTED_READ_RATIOS = (0.0, 0.5, 0.6, 0.7, 1.0)
 SEND_COST_NS = 7_800  # Per entry and follower, as in the plan.
-PAPER_CROSSOVER, CROSSOVER_TOLERANCE = 0.6, 0.1
+PAPER_CROSSOVER = 0.6
+CROSSOVER_TOLERANCE = 0.1
 LOG_AXIS_TICKS = (10, 30, 100, 300, 1000)
 COLORS = dict(
     zip(ENSEMBLE_SIZES, (plot.RED, plot.ORANGE, plot.GREEN, plot.BLUE, plot.PURPLE), strict=True)
@@ -133,7 +135,8 @@ def find_crossover(small: ThroughputCurve, large: ThroughputCurve) -> float | No
     if len(sign_changes) != 1 or log_ratios[-1] < 0:
         return None
     i = sign_changes[0]
-    before, after = -log_ratios[i - 1], log_ratios[i]
+    before = -log_ratios[i - 1]
+    after = log_ratios[i]
     return ratios[i - 1] + (ratios[i] - ratios[i - 1]) * before / (before + after)
 
 
@@ -184,7 +187,10 @@ def _plot_throughput(
 FAILURE_PLAN = "zookeeper-failure"
 SERVERS = 5
 # As in the plan.
-FOLLOWER_KILL_S, LEADER_KILL_S, DOWNTIME_S, END_S = (1, 3, 1, 5)
+FOLLOWER_KILL_S = 1
+LEADER_KILL_S = 3
+DOWNTIME_S = 1
+END_S = 5
 BEFORE_FAILURE = MeasurementWindow(500 * MS, FOLLOWER_KILL_S * SECOND)
 FOLLOWER_DOWN = MeasurementWindow(
     FOLLOWER_KILL_S * SECOND + 300 * MS, (FOLLOWER_KILL_S + DOWNTIME_S) * SECOND

@@ -37,7 +37,8 @@ STACK_TRACE = " ".join(f'[jepsen.core$run_BANG_$fn__{i} invoke "core.clj" {i}]' 
 
 def generate_register(count: int, convert: Convert, values: int, is_stale: bool) -> Operations:
     """Yield reads and writes that cycle through `values` values, and possibly one stale read."""
-    rng, state = Random(1), None
+    rng = Random(1)
+    state = None
     for i in range(count):
         if is_stale and i == count * 9 // 10:
             yield "read", None, convert(-1)
@@ -50,7 +51,8 @@ def generate_register(count: int, convert: Convert, values: int, is_stale: bool)
 
 def generate_appends(count: int, convert: Convert) -> Operations:
     """Yield transactions on lists of about 30 elements."""
-    rng, lists = Random(1), dict[int, list[Any]]()
+    rng = Random(1)
+    lists = dict[int, list[Any]]()
     for i in range(count):
         steps = []
         for key in rng.choices(range(i // 25, i // 25 + 10), k=rng.randint(1, 4)):
@@ -63,7 +65,8 @@ def generate_appends(count: int, convert: Convert) -> Operations:
 
 def generate_transfers(count: int, _: Convert) -> Operations:
     """Yield transfers between eight accounts, and reads of all balances."""
-    rng, accounts = Random(1), dict.fromkeys(range(8), 25)
+    rng = Random(1)
+    accounts = dict.fromkeys(range(8), 25)
     for _index in range(count):
         source, target = rng.sample(range(8), 2)
         if accounts[source] and rng.random() < 0.5:
@@ -137,7 +140,8 @@ def write_event_csv(events: list[Event], file: TextIO) -> None:
 
 def write_operation_csv(events: list[Event], file: TextIO, format_time: Convert = str) -> None:
     """Write one row per operation."""
-    writer, starts = csv.writer(file), {}
+    writer = csv.writer(file)
+    starts = {}
     writer.writerow(["client", "op", "value", "start", "end", "status"])
     for time, type_, process, f, value in map(dict.values, events):
         if type_ == "invoke":

@@ -99,17 +99,21 @@ def generate_postgres(rng: Random, rounds: int, rows: int, *, is_extended: bool)
 
 
 def generate_short_connections(rng: Random) -> list[Turns]:
-    turns = [*generate_http(rng, 500)]
+    turns = list(generate_http(rng, 500))
     return [turns[index : index + 2] for index in range(0, len(turns), 2)]
 
 
 WORKLOADS: dict[str, Callable[[Random], list[Turns]]] = {
-    "HTTP, keep-alive": lambda rng: [[*generate_http(rng, 1500)]],
+    "HTTP, keep-alive": lambda rng: [list(generate_http(rng, 1500))],
     "HTTP, a connection per request": generate_short_connections,
-    "PostgreSQL, parameters": lambda rng: [[*generate_postgres(rng, 1000, 20, is_extended=True)]],
-    "PostgreSQL, literals": lambda rng: [[*generate_postgres(rng, 1000, 20, is_extended=False)]],
-    "PostgreSQL, 500 rows": lambda rng: [[*generate_postgres(rng, 500, 500, is_extended=True)]],
-    "PostgreSQL, 10,000 rows": lambda rng: [[*generate_postgres(rng, 80, 10**4, is_extended=True)]],
+    "PostgreSQL, parameters": lambda rng: [
+        list(generate_postgres(rng, 1000, 20, is_extended=True))
+    ],
+    "PostgreSQL, literals": lambda rng: [list(generate_postgres(rng, 1000, 20, is_extended=False))],
+    "PostgreSQL, 500 rows": lambda rng: [list(generate_postgres(rng, 500, 500, is_extended=True))],
+    "PostgreSQL, 10,000 rows": lambda rng: [
+        list(generate_postgres(rng, 80, 10**4, is_extended=True))
+    ],
 }
 
 
@@ -158,7 +162,8 @@ def main() -> None:
     print("| Workload | Relay, baseline | Now | Ratio | State machine, baseline | Now | Ratio |")
     print("|---|" + "--:|" * 6)
     for name in filter(re.compile(args.only).search, WORKLOADS):
-        connections, row = WORKLOADS[name](Random(0)), f"| {name} |"
+        connections = WORKLOADS[name](Random(0))
+        row = f"| {name} |"
         requests = sum(map(len, connections)) / 2
         for measure in (measure_relay, measure_state_machine):
             pairs = [

@@ -21,7 +21,8 @@ import uvloop
 
 from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, TcpRelay
 
-LINK, CHUNK_BYTES = ("app", "server"), 1 << 16
+LINK = ("app", "server")
+CHUNK_BYTES = 1 << 16
 IS_BASELINE = bool(importlib.util.find_spec("weaklink.harness.injection.step_interceptor"))
 
 
@@ -82,7 +83,8 @@ async def measure_relay(group: RelayGroup, server_port: int) -> float:
 
 
 def main(mode: str, argument: str) -> None:
-    group, reports = RelayGroup("benchmark"), list[object]()
+    group = RelayGroup("benchmark")
+    reports = list[object]()
     start_recording(group.interception, reports.append)
     if mode == "relay":
         print(uvloop.run(measure_relay(group, int(argument))))

@@ -116,7 +116,8 @@ def main() -> None:
             seconds=args.seconds,
             threads=args.concurrency,
         )
-        system, nemesis = components.build_system(spec), components.build_noop_nemesis()
+        system = components.build_system(spec)
+        nemesis = components.build_noop_nemesis()
         config = DriverConfig(spec, system, nemesis, 1, args.concurrency, directory)
         result = LiveDriver().drive(config, load, lambda status: None)
         load.file.close()

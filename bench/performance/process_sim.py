@@ -65,7 +65,8 @@ class ExampleDirectory:
     """
 
     def __init__(self, checkout: Path, path: Path, fastapi_venv: Path) -> None:
-        self._path, self._results = path, path / "results"
+        self._path = path
+        self._results = path / "results"
         bin_dir = checkout.resolve() / ".venv/bin"
         self._weaklink = bin_dir / "weaklink"
         self._environment = {
@@ -204,7 +205,7 @@ def main() -> None:
                 pairs = [[side.measure_run(example, seed) for side in sides] for seed in seeds]
             else:
                 options = example, args.seed - 1, args.repeats, args.settle
-                pairs = [*zip(*(side.measure_fuzz(*options) for side in sides), strict=True)]
+                pairs = list(zip(*(side.measure_fuzz(*options) for side in sides), strict=True))
             _print_comparison(case, args.seed, pairs)
 
 

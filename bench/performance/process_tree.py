@@ -67,9 +67,15 @@ class DescendantCpuCounter:
     """
 
     def __init__(self) -> None:
-        software, task_clock, size, close_on_exec = 1, 1, 64, 8
+        software = 1
+        task_clock = 1
+        size = 64
+        close_on_exec = 8
         # A task clock includes system time even with `exclude_kernel`, which needs no privileges.
-        disabled, inherit, exclude_kernel, enable_on_exec = 1, 1 << 1, 1 << 5, 1 << 12
+        disabled = 1
+        inherit = 1 << 1
+        exclude_kernel = 1 << 5
+        enable_on_exec = 1 << 12
         flags = disabled | inherit | exclude_kernel | enable_on_exec
         attributes = struct.pack("IIQ24xQ16x", software, size, task_clock, flags)
         number = PERF_EVENT_OPEN_BY_MACHINE.get(platform.machine(), -1)
@@ -139,7 +145,9 @@ def _supervise(command: Sequence[str], timeout_s: float, limit_mb: float) -> Pro
     counter = None
     with contextlib.suppress(OSError):
         counter = DescendantCpuCounter()
-    start, peak_mb, exceeded = time.monotonic(), 0.0, None
+    start = time.monotonic()
+    peak_mb = 0.0
+    exceeded = None
     with tempfile.TemporaryFile() as output:
         child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])

@@ -31,13 +31,15 @@ REPETITIONS = 5
 
 def measure_example(name: str, sessions: list[engines.EngineSession]) -> None:
     """Print the number of right verdicts, and the median wall time, for each engine."""
-    plans, (variables, check) = {it: it.copy_example(name) for it in sessions}, ANOMALIES[name]
+    plans = {it: it.copy_example(name) for it in sessions}
+    (variables, check) = ANOMALIES[name]
     runs = defaultdict[tuple[bool, str], list[tuple[bool, float]]](list)
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
         for session, plan in plans.items():
             session.run_plan(plan, "--time-limit=1s")
         for seed, is_buggy, session in product(range(REPETITIONS), (False, True), sessions):
-            start, chosen = time.monotonic(), variables if is_buggy else {}
+            start = time.monotonic()
+            chosen = variables if is_buggy else {}
             run = session.run_plan(plans[session], f"--seed={seed}", **chosen)
             is_right = run.failed_checks == [check] if is_buggy else not run.exit_code
             runs[is_buggy, session.situation].append((is_right, time.monotonic() - start))
@@ -55,7 +57,8 @@ def main() -> None:
         (directory := Path(name)).chmod(0o755)
         kinds = {it: engines.ENGINE_KINDS[it] for it in SITUATIONS}
         started = {
-            it: stack.enter_context(engines.start_engine(it, directory)) for it in {*kinds.values()}
+            it: stack.enter_context(engines.start_engine(it, directory))
+            for it in set(kinds.values())
         }
         sessions = [
             stack.enter_context(

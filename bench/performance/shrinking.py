@@ -67,7 +67,7 @@ def find_failing_plans(
                 saved_path = results / f"shrinking/{name}.yaml"
                 plan = build.load_plan(saved_path) if saved_path.exists() else None
                 if plan is None or not search.run_trial(plan, plan.seed, 0, 0).failed_check:
-                    sim_plans = [*map(cli._load_sim_plan, plan_names)]
+                    sim_plans = list(map(cli._load_sim_plan, plan_names))
                     plans = cli._to_fuzz_job(job, variants, sim_plans, first_seed=0).plans
                     trial_log = search.TrialLog(
                         results / f"bugs/{system}-explored/{name}.jsonl", code_hash
@@ -107,7 +107,8 @@ def measure_shrinking(
     cpu_s = time.process_time() - start
     before = after = count_faults_and_ops(plan, original.directory)
     if shrunk and shrunk.reproductions:
-        plan, after = shrunk.plan, count_faults_and_ops(shrunk.plan, shrunk.outcome.directory)
+        plan = shrunk.plan
+        after = count_faults_and_ops(shrunk.plan, shrunk.outcome.directory)
     control_plan = replace(
         plan, system=without_bug(plan.system), workload=without_bug(plan.workload)
     )
@@ -135,7 +136,8 @@ def main() -> int:
     print(
         ROW_FORMAT.format("bug", "faults", "ops", "faults", "ops", "seconds", "the bug"), flush=True
     )
-    rows, false_positives = [], 0
+    rows = []
+    false_positives = 0
     for name, plan in find_failing_plans(args.bugs, args.runs, args.results):
         if plan is None:
             print(f"{name:<28}not found in {args.runs} runs", flush=True)

@@ -55,7 +55,8 @@ class PingPongSystem(StateMachineSystem):
 
     name = "ping-pong"
     supports: frozenset[str] = frozenset()
-    message, record = EchoNumber, EchoNumber
+    message = EchoNumber
+    record = EchoNumber
 
     def node(self, node_id: str, rng: Any) -> PingPongNode:
         return PingPongNode("n2" if node_id == "n1" else "n1")
@@ -107,7 +108,8 @@ def measure_op_rate(system_name: str, seconds: int = 5) -> dict[str, Any]:
     system. Ten closed-loop clients read and write twenty keys equally often, on three nodes without
     faults.
     """
-    rng, values = random_stream(1, "load"), count(1)
+    rng = random_stream(1, "load")
+    values = count(1)
 
     def read(ctx: gen.Context) -> Op:
         return invoke("read", key=int(rng.random() * 20))

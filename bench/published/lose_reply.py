@@ -35,6 +35,7 @@ def relay(client: socket.socket, once: threading.Lock) -> None:
 
 
 if __name__ == "__main__":
-    listener, lock = socket.create_server(("127.0.0.1", int(sys.argv[1]))), threading.Lock()
+    listener = socket.create_server(("127.0.0.1", int(sys.argv[1])))
+    lock = threading.Lock()
     while True:
         threading.Thread(target=relay, args=(listener.accept()[0], lock), daemon=True).start()

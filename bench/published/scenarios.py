@@ -38,7 +38,8 @@ def mutate(path: str, name: str, arguments: str, result_type: str, authorization
 
 
 def run_pretalx(name: str, token: str) -> None:
-    auth, submissions = f"Token {token}", "/api/events/conf/submissions/"
+    auth = f"Token {token}"
+    submissions = "/api/events/conf/submissions/"
     talk = {"title": name, "abstract": "A talk", "submission_type": 1, "content_locale": "en"}
     code = post_json(submissions, talk, auth)["code"]
     person = {"email": f"{name}@mail.test", "name": name}  # pretalx sends no mail to example.com.

@@ -33,7 +33,8 @@ def find_ambiguous_null(
         other = next(stages)
         rejects_null = any(f.code == FindingCode.MALFORMED_HISTORY for f in other.findings)
         if other.verdict != Verdict.INVALID and not rejects_null:
-            line, pair = history.line_number(first), quote(f"null={word}")
+            line = history.line_number(first)
+            pair = quote(f"null={word}")
             finding = FindingCode.AMBIGUOUS_HISTORY.finding(
                 f"the verdict depends on whether {word!r} on line {line} means null",
                 remedy=f"Use --columns {pair} if it does, and --columns null= if it is text.",

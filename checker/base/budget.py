@@ -78,7 +78,8 @@ class TimeBudget:
         lazy_baseline: bool = False,
         wall_clock: Callable[[], Nanos] = time.monotonic_ns,
     ) -> None:
-        self._cpu_clock, self._wall_clock = cpu_clock, wall_clock
+        self._cpu_clock = cpu_clock
+        self._wall_clock = wall_clock
         self.limit = limit
         self._configured_limit = limit  # For messages. An explanation has a smaller `limit`.
         self._is_explanation_share = False  # Whether `limit` ends before the configured one.
@@ -129,7 +130,8 @@ class TimeBudget:
 
     def for_explanation(self, op_count: int) -> TimeBudget:
         """Return the part of this budget that a search for a small counterexample may use."""
-        spent, part = self.spent, copy(self)
+        spent = self.spent
+        part = copy(self)
         share = _explanation_time(self.limit) + op_count * EXPLANATION_TIME_PER_OP
         part.charge(-spent)
         part.limit = min(share, max(self.limit - spent, 0) + TIME_MARGIN // 2)
@@ -199,7 +201,8 @@ def resume_budget(
     """
     memory_usage = _read_resident_bytes if _CAN_MEASURE_MEMORY else None
     budget = TimeBudget(spent, limit, memory_usage, memory_limit)
-    budget._cpu_start, budget.wall_deadline = 0, wall_deadline
+    budget._cpu_start = 0
+    budget.wall_deadline = wall_deadline
     return budget
 
 

@@ -27,13 +27,14 @@ def minimize_subset(
         return []
     chunks = [items]
     while len(chunks) <= max_chunks and any(len(chunk) > 1 for chunk in chunks):
-        pending, chunks = chunks, []
+        pending = chunks
+        chunks = []
         while pending:
             chunk = pending.pop(0)
             halves = [half for half in (chunk[: len(chunk) // 2], chunk[len(chunk) // 2 :]) if half]
             for half in reversed(halves) if len(chunk) > 1 else ():
-                if is_sufficient([*chain(*chunks, half, *pending)]):
+                if is_sufficient(list(chain(*chunks, half, *pending))):
                     halves = [half]
                     break
             chunks += halves
-    return [*chain(*chunks)]
+    return list(chain(*chunks))

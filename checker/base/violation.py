@@ -222,7 +222,8 @@ def build_anomaly(
     The violation must name an offending operation (`culprit`). If one of `faults` was active at the
     time, the description ends by naming that fault.
     """
-    culprit, detected_at = violation.culprit, violation.detected_at
+    culprit = violation.culprit
+    detected_at = violation.detected_at
     assert culprit is not None
     calls = [*violation.related, culprit]
     detected_time = (
@@ -230,10 +231,8 @@ def build_anomaly(
         if detected_at >= 0
         else culprit.end_time
     )
-    start, end = (
-        min(call.invoke.time for call in calls),
-        max(detected_time, *(call.end_time for call in calls)),
-    )
+    start = min(call.invoke.time for call in calls)
+    end = max(detected_time, *(call.end_time for call in calls))
     key = UNSET if violation.all_keys else culprit.invoke.key
     nearby = sorted(
         (abs(call.invoke.time - culprit.invoke.time), history.op_index(position))
@@ -243,12 +242,10 @@ def build_anomaly(
     )
     indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
     if violation.lost_write is None:
-        fault_suffix, until = (
-            format_fault_context(
-                faults, start, detected_time, node=culprit.invoke.node, timed=history.is_timed
-            ),
-            None,
+        fault_suffix = format_fault_context(
+            faults, start, detected_time, node=culprit.invoke.node, timed=history.is_timed
         )
+        until = None
     else:
         fault_suffix, until = _describe_acknowledgement(
             violation.lost_write, faults, timed=history.is_timed

@@ -72,7 +72,8 @@ class EffectChecker:
     name = EFFECTS_CHECK
 
     def __init__(self, session: SessionSpec, recovery_time: Nanos | None) -> None:
-        self._session, self._recovery_time = session, recovery_time
+        self._session = session
+        self._recovery_time = recovery_time
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Classify the recorded case. The verdict is unknown if it could not be executed."""
@@ -103,12 +104,14 @@ class EffectChecker:
     def _report(self, differences: Sequence[Difference]) -> CheckResult:
         findings = []
         for found in sorted(differences, key=lambda it: it.rank):
-            request, outcome = found.request, found.outcome.value
+            request = found.request
+            outcome = found.outcome.value
             text = f"{request} {outcome}: {describe_difference(found)}"
             if found.outcome is EffectOutcome.NOT_RECOVERED and self._recovery_time is not None:
                 finding = FindingCode.SCENARIO_NOT_RECOVERED.finding(text, request=request)
             else:
                 finding = FindingCode.EFFECTS_DIFFER.finding(text, request=request, outcome=outcome)
             findings.append(finding)
-        message, summary = "\n".join(map(str, findings)), findings[0].message
-        return CheckResult(Verdict.INVALID, message, summary=summary, findings=(*findings,))
+        message = "\n".join(map(str, findings))
+        summary = findings[0].message
+        return CheckResult(Verdict.INVALID, message, summary=summary, findings=tuple(findings))

@@ -58,7 +58,8 @@ def _list_uncounted_features(periods: Iterable[Effects]) -> Iterator[EffectFeatu
 
 
 def _list_column_features(change: TableChange) -> Iterator[EffectFeature]:
-    key, is_update = change.key, change.key.kind is ChangeKind.UPDATE
+    key = change.key
+    is_update = change.key.kind is ChangeKind.UPDATE
     sums = defaultdict[str, Decimal](Decimal)
     for row in change.rows:
         for column, value in row.values.items():
@@ -164,9 +165,9 @@ def mask_background(reference: EffectReference, background: Sequence[Effects]) -
 def _restrict(
     reference: EffectReference, kept: FeatureCounts, seen: Iterable[EffectFeature]
 ) -> EffectReference:
-    others = {*reference.masked, *dict(reference.expected), *seen} - {*kept}
-    masked = (*sorted(filter(is_structural, others)),)
-    return EffectReference((*sorted(kept.items()),), masked)
+    others = {*reference.masked, *dict(reference.expected), *seen} - set(kept)
+    masked = tuple(sorted(filter(is_structural, others)))
+    return EffectReference(tuple(sorted(kept.items())), masked)
 
 
 def _get_column(feature: EffectFeature) -> tuple[TableKey, str]:
@@ -194,12 +195,14 @@ def is_comparable(reference: EffectReference, effects: Effects) -> bool:
 
 def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Deviation, ...]:
     """Return a deviation for each wrong row count, and each wrong column of the other tables."""
-    masked, changes = {*reference.masked}, {it.key: it for it in effects}
+    masked = set(reference.masked)
+    changes = {it.key: it for it in effects}
     expected = _group_by_column(dict(reference.expected))
     actual = _group_by_column(count_features(effects))
     deviations: list[Deviation] = []
     for key in sorted({*expected, *actual}):
-        rows, change = EffectFeature(key), changes.get(key, TableChange(key, 0))
+        rows = EffectFeature(key)
+        change = changes.get(key, TableChange(key, 0))
         normal = expected[key][""].get(rows, 0)
         if rows not in masked and change.count != normal:
             kind = _compare_amounts(change.count, normal)
@@ -292,11 +295,14 @@ def _explain_features(
     masked: Collection[EffectFeature],
 ) -> Deviation:
     feature = next(wrong[it] for it in Measure if it in wrong)
-    key, is_update = feature.key, feature.key.kind is ChangeKind.UPDATE
+    key = feature.key
+    is_update = feature.key.kind is ChangeKind.UPDATE
     actual = {it: count for it, count in actual.items() if it.row == feature.row}
     expected = {it: count for it, count in expected.items() if it.row == feature.row}
-    count, normal = actual.get(feature, 0), expected.get(feature, 0)
-    kind, size = DeviationKind.CHANGED, abs(count - normal)
+    count = actual.get(feature, 0)
+    normal = expected.get(feature, 0)
+    kind = DeviationKind.CHANGED
+    size = abs(count - normal)
     if is_structural(feature) or (is_update and feature.measure is Measure.SET):
         kind = _compare_amounts(count, normal)
     elif Measure.DELTA in wrong and (usual := _total_change(expected)):

@@ -84,7 +84,7 @@ def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
             unknown_reason = replace(expired.limit, message=message)
     earliest = sorted(
         analysis.discrepancies.earliest.values(),
-        key=lambda found: [*HEADLINES].index(found.guarantee),
+        key=lambda found: list(HEADLINES).index(found.guarantee),
     )
     violations = [
         serialize_discrepancy(report, found, analysis.discrepancies.counts[found.guarantee])
@@ -136,7 +136,9 @@ class _ReportAnalysis:
     """The phases of one check. Partial results remain available if the budget expires."""
 
     def __init__(self, report: EtcdReport, budget: CheckBudget) -> None:
-        self._report, self._budget, self._steps = report, budget, 0
+        self._report = report
+        self._budget = budget
+        self._steps = 0
         self.discrepancies = _DiscrepancyCollector()
         self.metrics: dict[str, Any] = {}
         self.gaps: RevisionGapFiller | None = None
@@ -147,7 +149,8 @@ class _ReportAnalysis:
         Returns:
             The reason why the report cannot be checked completely, or None if it was.
         """
-        report, discrepancies = self._report, self.discrepancies
+        report = self._report
+        discrepancies = self.discrepancies
         timeline = RevisionTimeline(report, self._tick)
         discrepancies.add([*timeline.discrepancies, *timeline.check_real_time_order()])
         watches = EtcdWatchChecker(report, timeline.writer_of, self._tick)

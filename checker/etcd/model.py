@@ -23,11 +23,9 @@ from weaklink.harness.history.formats.etcd_report import (
 )
 
 MIN_HASHED_BYTES = 20  # Reports store values of this size or more as a hash.
-_EMPTY_RESULT, _DELETED_RESULT, _ABSENT_KV = (
-    RangeResponse(),
-    RangeResponse(deleted=1),
-    EtcdKeyValue(),
-)
+_EMPTY_RESULT = RangeResponse()
+_DELETED_RESULT = RangeResponse(deleted=1)
+_ABSENT_KV = EtcdKeyValue()
 
 
 class KeyChange(Struct, frozen=True, gc=False):
@@ -65,7 +63,8 @@ class EtcdModel:
     def read_range(self, request: RangeRequest) -> RangeResponse:
         """Return the response to a range request at the current revision."""
         if request.end:
-            first, is_unbounded = bisect_left(self._sorted_keys, request.start), request.end == "\0"
+            first = bisect_left(self._sorted_keys, request.start)
+            is_unbounded = request.end == "\0"
             end = (
                 len(self._sorted_keys)
                 if is_unbounded
@@ -74,7 +73,8 @@ class EtcdModel:
             keys = self._sorted_keys[
                 first : min(end, first + request.limit) if request.limit > 0 else end
             ]
-            kvs, count = [self.kvs[key] for key in keys], end - first
+            kvs = [self.kvs[key] for key in keys]
+            count = end - first
         else:
             kvs, count = ([self.kvs[request.start]], 1) if request.start in self.kvs else ([], 0)
         if request.keys_only:
@@ -132,7 +132,8 @@ class EtcdModel:
         A lease of 0 means no lease. The returned change has the old state, so that it can be
         undone.
         """
-        old, old_lease = self.kvs.pop(key, None), self.lease_by_key.pop(key, 0)
+        old = self.kvs.pop(key, None)
+        old_lease = self.lease_by_key.pop(key, 0)
         if new is None:
             del self._sorted_keys[bisect_left(self._sorted_keys, key)]
         else:

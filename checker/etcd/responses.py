@@ -46,8 +46,10 @@ class EtcdResponseChecker:
         `revision` is the revision that the operation read or created. The result is None if the
         responses agree.
         """
-        op, store = self._report.read_operation(op_id), self._store
-        request, output = op.input.request, op.output
+        op = self._report.read_operation(op_id)
+        store = self._store
+        request = op.input.request
+        output = op.output
         if isinstance(request, RangeRequest):
             return self._compare_range(
                 "range", op_id, revision, store.read_range(request), output.range
@@ -97,7 +99,8 @@ class EtcdResponseChecker:
             texts = ["failure" if outcome.failure else "success" for outcome in (expected, actual)]
         elif len(results[0]) != len(results[1]):
             message = f"a transaction at revision {revision} has the wrong number of results"
-            key, texts = None, [str(len(items)) for items in results]
+            key = None
+            texts = [str(len(items)) for items in results]
         else:
             pairs = zip(*results, strict=True)
             discrepancies = (

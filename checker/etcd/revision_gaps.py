@@ -169,7 +169,7 @@ class RevisionGapFiller:
                 for n in self._iter_candidates(revision)
                 if self._matches_observations(revision, n)
             )
-            if len([*islice(fitting, 2)]) > 1:
+            if len(list(islice(fitting, 2))) > 1:
                 self.first_ambiguous = revision
         self._store.apply(self._get_request(self.creators[revision]))
         return None
@@ -243,7 +243,8 @@ class RevisionGapFiller:
 
     def _preview_changes(self, op_id: int) -> tuple[KeyChange, ...]:
         """Return the changes that an operation would make to the model, without keeping them."""
-        store, saved_revision = self._store, self._store.revision
+        store = self._store
+        saved_revision = self._store.revision
         store.apply(self._get_request(op_id))
         changes = store.log[-1] if store.revision > saved_revision else ()
         store.rewind(saved_revision)
@@ -280,10 +281,8 @@ class RevisionGapFiller:
         If a request accounts for part of the changes that clients saw, the watch events are wrong
         instead. That request is then applied to the model, and the result is None.
         """
-        candidates, observed = (
-            list(self._iter_candidates(revision)),
-            self._observed_effects(revision),
-        )
+        candidates = list(self._iter_candidates(revision))
+        observed = self._observed_effects(revision)
         is_certain = revision <= self.first_ambiguous and not any(
             self._matches_observations(revision, n) for n in candidates
         )
@@ -292,7 +291,8 @@ class RevisionGapFiller:
                 if observed & {item.effect for item in self._preview_changes(op_id)}:
                     self._store.apply(self._get_request(op_id))
                     return None
-        timeline, message = self._timeline, f"no request can have created revision {revision}"
+        timeline = self._timeline
+        message = f"no request can have created revision {revision}"
         watch = next(iter(self._watches.observations.get(revision, {}).values()), None)
         evidence = timeline.possible_writers.get(revision) or timeline.readers.get(revision) or []
         if observed:
@@ -307,7 +307,13 @@ class RevisionGapFiller:
             evidence, watch = ([min(later)[1]], None) if later else ([], self._watches.newest[1])
         key = min((key for key, _ in observed), default=None)
         return EtcdDiscrepancy(
-            "revision", revision, message, (*evidence[:1],), key, is_certain=is_certain, watch=watch
+            "revision",
+            revision,
+            message,
+            tuple(evidence[:1]),
+            key,
+            is_certain=is_certain,
+            watch=watch,
         )
 
 

@@ -128,8 +128,9 @@ class RevisionTimeline:
         Args:
             watched_revision: The highest revision that a watch saw.
         """
-        earliest, max_observed = self.earliest_times({}), max(self.newest[0], watched_revision)
-        discrepancies = [*self.check_compactions(earliest, max_observed)]
+        earliest = self.earliest_times({})
+        max_observed = max(self.newest[0], watched_revision)
+        discrepancies = list(self.check_compactions(earliest, max_observed))
         unobserved = sorted(
             compaction
             for compaction in self._compactions
@@ -164,7 +165,9 @@ class RevisionTimeline:
             revision for revision, op_id in self._compactions if self.return_time[op_id] < INFINITY
         }
         possible = [(-1, MINUS_INFINITY)]  # `(revision, time)` of each possible compaction.
-        latest, latest_op, previous = MINUS_INFINITY, -1, (-1, -1)
+        latest = MINUS_INFINITY
+        latest_op = -1
+        previous = (-1, -1)
         compactions = [(revision, False, op_id) for revision, op_id in self._compactions]
         reads = [(revision, True, op_id) for revision, op_id in self._historical_reads]
         for revision, is_read, op_id in sorted(compactions + reads):
@@ -190,9 +193,10 @@ class RevisionTimeline:
                 possible.append((revision, max(time, latest)))
                 previous = revision, op_id
             if time > latest:
-                latest, latest_op = time, op_id
+                latest = time
+                latest_op = op_id
         possible.sort()
-        soonest = [*accumulate((time for _, time in reversed(possible)), min, initial=INFINITY)][
+        soonest = list(accumulate((time for _, time in reversed(possible)), min, initial=INFINITY))[
             ::-1
         ]
         for revision, op_id in self._compacted_errors:
@@ -205,7 +209,8 @@ class RevisionTimeline:
 
     def _add_op(self, op_id: int, op: EtcdOperation) -> None:
         """Record an operation's call and return times, and index it by request type and outcome."""
-        request, output = op.input.request, op.output
+        request = op.input.request
+        output = op.output
         # The request took effect, but its response was lost.
         is_response_lost = output.persisted or output.partial_response
         revision = output.persisted_revision or output.revision
@@ -251,10 +256,8 @@ class RevisionTimeline:
         elif FUTURE_REVISION_ERROR in error:
             # The request belongs in the slot before that revision, or in any earlier one.
             self._future_errors[op_id] = request.revision
-            self.slot[op_id], self.return_time[op_id] = (
-                self._read_slot(request.revision - 1),
-                INFINITY,
-            )
+            self.slot[op_id] = self._read_slot(request.revision - 1)
+            self.return_time[op_id] = INFINITY
             if request.revision <= 1:
                 self._add_discrepancy(
                     1, f"revision {request.revision} was rejected as a future revision", op_id
@@ -316,9 +319,12 @@ class RevisionTimeline:
     def _explain_stale_response(self, op_id: int) -> EtcdDiscrepancy:
         """Describe a stale response, citing an operation that had already seen a later revision."""
         slot = self.slot[op_id]
-        revision, other = slot // 2, self._find_op_returned_at(self.deadline[slot + 1], slot)
-        op, earlier_op = self._report.read_operation(op_id), self._report.read_operation(other)
-        compact, earlier_output = earlier_op.input.compact, earlier_op.output
+        revision = slot // 2
+        other = self._find_op_returned_at(self.deadline[slot + 1], slot)
+        op = self._report.read_operation(op_id)
+        earlier_op = self._report.read_operation(other)
+        compact = earlier_op.input.compact
+        earlier_output = earlier_op.output
         earlier_revision = (
             compact.revision
             if compact

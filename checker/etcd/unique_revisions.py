@@ -71,7 +71,8 @@ def _value_after(call: Call) -> object:
 
 def _explain_reused_revision(first: Call, second: Call) -> Violation:
     """Build the violation for two operations that saw different values at the same revision."""
-    revision, key = format_zxid(second.position), second.invoke.key
+    revision = format_zxid(second.position)
+    key = second.invoke.key
     message = (
         f"revision {revision} of key {key} had the value {_value_after(first)} for "
         f"{format_process(first)}, but {_value_after(second)} for {format_process(second)}"

@@ -51,7 +51,9 @@ class EtcdWatchChecker:
     def __init__(
         self, report: EtcdReport, known_revisions: Container[int], tick: Callable[[], None]
     ) -> None:
-        self._report, self._known_revisions, self._tick = report, known_revisions, tick
+        self._report = report
+        self._known_revisions = known_revisions
+        self._tick = tick
         self.observations: dict[int, dict[WatchObservation, tuple[int, int]]] = defaultdict(dict)
         self.newest: tuple[int, tuple[int, int] | None] = (1, None)
         self.event_count = 0
@@ -92,7 +94,8 @@ class EtcdWatchChecker:
         keys: set[str] = set()  # Keys of the last revision in this response.
         # Keyed by revision and response number.
         gap_events: dict[tuple[int, int], list[EtcdWatchEvent]] = defaultdict(list)
-        newest, start = self.newest, max(request.revision, 2)
+        newest = self.newest
+        start = max(request.revision, 2)
         for response_no, response in enumerate(responses, 1):
             self._tick()
             keys.clear()
@@ -166,26 +169,23 @@ class EtcdWatchChecker:
         responses = islice(self._report.read_watch(watch_id)[1], response_no)
         delivered = (other for response in responses for other in response.events or ())
         if not request.covers_key(event.key):
-            guarantee, problem = "filter", f"was sent to a watch on {quote_text(request.key)}"
+            guarantee = "filter"
+            problem = f"was sent to a watch on {quote_text(request.key)}"
         elif sum((other.key, other.revision) == (event.key, revision) for other in delivered) > 1:
-            guarantee, problem = "unique", "was delivered twice"
+            guarantee = "unique"
+            problem = "was delivered twice"
         elif revision < last:
-            guarantee, problem = "ordered", f"came after an event of revision {last}"
+            guarantee = "ordered"
+            problem = f"came after an event of revision {last}"
         elif revision < max(request.revision, 2):
-            guarantee, problem = (
-                "resumable",
-                f"was sent to a watch that starts at revision {request.revision}",
-            )
+            guarantee = "resumable"
+            problem = f"was sent to a watch that starts at revision {request.revision}"
         elif revision == last:
-            guarantee, problem = (
-                "atomic",
-                "came in a later response than the other events of that revision",
-            )
+            guarantee = "atomic"
+            problem = "came in a later response than the other events of that revision"
         else:
-            guarantee, problem = (
-                "bookmarkable",
-                f"came after a progress notification for revision {progress}",
-            )
+            guarantee = "bookmarkable"
+            problem = f"came after a progress notification for revision {progress}"
         message = (
             f"the watch event for {format_change(*_event_effect(event))} at revision {revision} "
             f"{problem}"
@@ -235,7 +235,8 @@ class EtcdWatchChecker:
         """
         remaining = {entry.key: entry for entry in log[revision]}
         for event in events:
-            key, entry = event.key, remaining.pop(event.key, None)
+            key = event.key
+            entry = remaining.pop(event.key, None)
             value = event.value if event.type == PUT else None
             if entry is None or (
                 (entry.new and entry.new.value) != value and entry.effect != _event_effect(event)
@@ -314,10 +315,8 @@ def _find_missed_change(
     for revision in range(start, min(end, len(log))):
         for entry in log[revision]:
             if request.covers_key(entry.key):
-                message, missed = (
-                    f"the watch missed revision {revision}",
-                    format_change(*entry.effect),
-                )
+                message = f"the watch missed revision {revision}"
+                missed = format_change(*entry.effect)
                 # A watch on all keys missed a change whichever request created the revision.
                 is_certain = (request.with_prefix and not request.key) or None
                 return EtcdDiscrepancy(

@@ -176,9 +176,11 @@ class LinearizabilityChecker(StagedChecker):
         except MalformedHistoryError as error:
             yield CheckResult.unknown(error.finding(history))
             return
-        keys, ops_by_key = encoded.keys, encoded.ops_by_key
+        keys = encoded.keys
+        ops_by_key = encoded.ops_by_key
         decider = _KeyDecider(model, ops_by_key, self.memory_limit, self.jobs, self.on_progress)
-        verdicts, steps = decider.verdicts, decider.iter_decided(budget)
+        verdicts = decider.verdicts
+        steps = decider.iter_decided(budget)
         first_invalid = next((i for i in steps if not verdicts[i].valid), None)
         if first_invalid is not None and self.explain:
             result = _make_unexplained_result(history, verdicts[first_invalid], {})
@@ -258,8 +260,11 @@ class _KeyDecider:
         jobs: int,
         on_progress: KeyProgressCallback | None,
     ) -> None:
-        self._model, self._ops_by_key = model, ops_by_key
-        self._memory_limit, self._jobs, self._on_progress = memory_limit, jobs, on_progress
+        self._model = model
+        self._ops_by_key = ops_by_key
+        self._memory_limit = memory_limit
+        self._jobs = jobs
+        self._on_progress = on_progress
         self.verdicts: dict[int, KeyVerdict] = {}
         self.undecided: dict[int, KeyProgress] = {}
         self.stop_reason: Finding | None = None
@@ -283,11 +288,13 @@ class _KeyDecider:
                     self._model, self._pending_keys(), self._memory_limit, budget
                 )
                 if not pool.error:
-                    self.undecided, self.stop_reason = pool.undecided, pool.stop_reason
+                    self.undecided = pool.undecided
+                    self.stop_reason = pool.stop_reason
                     return
                 scheduler = self._schedule_pending_keys()
         yield from scheduler.iter_decided(budget)
-        self.undecided, self.stop_reason = scheduler.undecided, scheduler.stop_reason
+        self.undecided = scheduler.undecided
+        self.stop_reason = scheduler.stop_reason
 
     def _record(self, key_index: int, verdict: KeyVerdict) -> None:
         self.verdicts[key_index] = verdict
@@ -366,7 +373,8 @@ def _validate_step_result(model: Model, encoded: EncodedHistory) -> None:
     """
     if is_bundled(model) or not (encoded.ops_by_key and encoded.ops_by_key[0]):
         return
-    initial, op = model.initial(), encoded.ops_by_key[0][0]
+    initial = model.initial()
+    op = encoded.ops_by_key[0][0]
     next_state = model.step(initial, op.f, op.value, op.result)
     if _is_legal_state_pair(next_state, initial):
         raise MalformedHistoryError(

@@ -59,7 +59,8 @@ class PrefilledModel(ModelWrapper):
     """
 
     def __init__(self, model: Model, value: Any) -> None:
-        name, value = model.name, freeze(value)
+        name = model.name
+        value = freeze(value)
         if name in COLLECTION_INIT_OPS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")
         init_ops = (
@@ -171,7 +172,8 @@ def initial_value_hints(
         or not 0 <= anomalies[0].violating_op < len(history.ops)
     ):
         return []
-    op, end = history.ops[anomalies[0].violating_op], history.partner[anomalies[0].violating_op]
+    op = history.ops[anomalies[0].violating_op]
+    end = history.partner[anomalies[0].violating_op]
     if argument:
         is_by_key = (
             name in REGISTER_MODELS and name not in MULTI_KEY_MODELS and f'"{op.key}":' in argument

@@ -90,7 +90,8 @@ def is_linearization(model: Model, ops: Sequence[Operation], order: Sequence[Ope
     real time, and be legal when the model executes it.
     """
     unused = {op.op_id: op for op in ops}
-    state, latest_call = model.initial(), -1
+    state = model.initial()
+    latest_call = -1
     for op in order:
         if unused.pop(op.op_id, None) != op or op.ret < latest_call:
             return False
@@ -105,7 +106,8 @@ def _describe_steps(
 ) -> Iterator[LinearizationStep]:
     state = model.initial()
     for op in order:
-        state, end = model.step(state, op.f, op.value, op.result), history.partner[op.op_id]
+        state = model.step(state, op.f, op.value, op.result)
+        end = history.partner[op.op_id]
         call = Call(history.ops[op.op_id], history.ops[end] if end >= 0 else None)
         yield LinearizationStep(
             op.op_id,
@@ -129,7 +131,8 @@ class _PathSearch:
     """A depth-first search for a linearization of one key that returns the order it found."""
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
-        self._model, self._scan = model, EventScan(model, ops)
+        self._model = model
+        self._scan = EventScan(model, ops)
         self._put = PUT_OPERATIONS.get(type(model))
         self._removals = self._find_removals() if self._put else {}
         is_register = type(model) in (RegisterModel, CasRegisterModel)
@@ -137,9 +140,11 @@ class _PathSearch:
 
     def run(self, budget: CheckBudget) -> list[Operation] | None:
         """Return a linearization, or None if there is none or the budget ran out."""
-        scan, config = self._scan, _Config(0, 0, 0)
+        scan = self._scan
+        config = _Config(0, 0, 0)
         path: list[int] = []
-        stack, seen = [self._moves(config)], {config}
+        stack = [self._moves(config)]
+        seen = {config}
         base_limit = stall_limit = max(MIN_STALL_CONFIGS, len(scan.ops))
         deepest = stalled = viable = 0
         while config.step < len(scan.returns):
@@ -165,7 +170,8 @@ class _PathSearch:
 
     def _moves(self, config: _Config) -> Iterator[tuple[int, _Config]]:
         """Yield each operation that can come next and the configuration after it, best first."""
-        scan, (step, state, done) = self._scan, config
+        scan = self._scan
+        (step, state, done) = config
         first_by_class: dict[int, int] = {}  # Of equal operations, the first to return goes first.
         for i in sorted(scan.open_ops(step), key=lambda i: scan.ops[i].ret):
             if not done & scan.bits[i]:
@@ -180,7 +186,8 @@ class _PathSearch:
         if not candidates and self._last_uses.get(state, -1) < scan.return_rank(step):
             candidates = sorted(legal, key=lambda i: self._priority(i, legal[i], step))
         for i in candidates:
-            next_step, next_done = step, done | scan.bits[i]
+            next_step = step
+            next_done = done | scan.bits[i]
             while next_step < len(scan.returns) and next_done & scan.bits[scan.returns[next_step]]:
                 next_done &= ~scan.bits[scan.returns[next_step]]
                 next_step += 1
@@ -192,7 +199,8 @@ class _PathSearch:
         The default is to delay each operation until its return forces it.
         """
         scan = self._scan
-        op, returning = scan.ops[i], scan.ops[scan.returns[step]]
+        op = scan.ops[i]
+        returning = scan.ops[scan.returns[step]]
         if op.is_certain and self._last_uses.get(next_state, FOREVER) < returning.ret:
             return 0, op.ret  # All the reads of this write can follow it at once.
         if self._put and op.f != self._put and op.is_certain:
@@ -247,8 +255,11 @@ class _PathSearch:
 
     def _is_dead_end(self, prefix: list[int]) -> bool:
         """Return whether the regular algorithms rule out every linearization with this prefix."""
-        scan, placed, shift = self._scan, set(prefix), 2 * len(prefix)
-        ops, state = [], 0
+        scan = self._scan
+        placed = set(prefix)
+        shift = 2 * len(prefix)
+        ops = []
+        state = 0
         for position, i in enumerate(prefix):
             op = scan.ops[i] if scan.ops[i].is_certain else self._complete(scan.ops[i], state)
             state = scan.table.next(state, scan.class_of[i])

@@ -247,7 +247,8 @@ class ModelWrapper(Model):
     ) -> None:
         self.model = model
         for name in members:
-            default, member = vars(Model)[name], getattr(model, name, None)
+            default = vars(Model)[name]
+            member = getattr(model, name, None)
             # Skip inherited defaults: a bound `specialize` would return the wrapped model.
             is_custom = member is not None and getattr(member, "__func__", member) is not default
             if is_custom and getattr(type(self), name) is default:

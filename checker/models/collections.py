@@ -80,7 +80,8 @@ class FifoQueueModel(_SequenceModel):
 
     name = "fifo-queue"
     operations = frozenset({"enqueue", "dequeue"})
-    put_op, take_op = "enqueue", "dequeue"
+    put_op = "enqueue"
+    take_op = "dequeue"
 
 
 class StackModel(_SequenceModel):
@@ -93,8 +94,10 @@ class StackModel(_SequenceModel):
 
     name = state_noun = "stack"
     operations = frozenset({"push", "pop"})
-    put_op, take_op = "push", "pop"
-    take_index, remainder = -1, slice(None, -1)
+    put_op = "push"
+    take_op = "pop"
+    take_index = -1
+    remainder = slice(None, -1)
 
 
 class PriorityQueueModel(CollectionModel):
@@ -109,7 +112,8 @@ class PriorityQueueModel(CollectionModel):
 
     name = "priority-queue"
     operations = frozenset({"insert", "extract-min"})
-    put_op, take_op = "insert", "extract-min"
+    put_op = "insert"
+    take_op = "extract-min"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Return the priority queue's state after an operation, or None if it is illegal.

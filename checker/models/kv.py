@@ -199,7 +199,8 @@ class MultiKeyState:
     __slots__ = ("_hash", "state_keys", "states")
 
     def __init__(self, states: dict[Hashable, Any], state_keys: dict[Hashable, Hashable]) -> None:
-        self.states, self.state_keys = states, state_keys
+        self.states = states
+        self.state_keys = state_keys
         self._hash = hash(frozenset(state_keys.items()))
 
     def __eq__(self, other: object) -> bool:
@@ -243,7 +244,8 @@ class MultiKeyModel(Model):
         self.single_key_model = None if initial_states else key_model
         self._key_operations = key_model.operations or frozenset()
         self.operations = self._key_operations | {"txn"}
-        self.aliases, self.increment_ops = key_model.aliases, key_model.increment_ops
+        self.aliases = key_model.aliases
+        self.increment_ops = key_model.increment_ops
         self._txn_aliases = {**key_model.aliases, **TXN_OP_ALIASES}
         self._default_state = key_model.initial()
         self._initial_states = dict(initial_states or {})
@@ -264,7 +266,8 @@ class MultiKeyModel(Model):
                 return None
             if new_state is not old_state:
                 if states is state.states:
-                    states, state_keys = dict(states), dict(state.state_keys)
+                    states = dict(states)
+                    state_keys = dict(state.state_keys)
                 states[key], state_keys[key] = new_state, value_key(new_state)
                 if state_keys[key] == value_key(initial):
                     del states[key], state_keys[key]

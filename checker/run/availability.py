@@ -102,7 +102,8 @@ class AvailabilityChecker:
         self._allow_late_recovery = allow_late_recovery
         self._may_end_early = may_end_early
         self._has_lasting_faults = has_lasting_faults
-        self._has_custom_operations, self._is_python = has_custom_operations, is_python
+        self._has_custom_operations = has_custom_operations
+        self._is_python = is_python
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the system recovered from faults, and that no outage was too long.

@@ -26,7 +26,9 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, Op
 
-INCLUDED, EXCLUDED, UNCERTAIN = "in", "out", "maybe"
+INCLUDED = "in"
+EXCLUDED = "out"
+UNCERTAIN = "maybe"
 # The intervals during which a backup was taken and restored.
 BackupRestoreSpans = tuple[Interval, Interval]
 
@@ -121,7 +123,8 @@ class RestoreAwareChecker(StagedChecker):
 
     def __init__(self, checker: Checker, *, last_branch_only: bool) -> None:
         self.name = checker.name
-        self._checker, self._last_branch_only = checker, last_branch_only
+        self._checker = checker
+        self._last_branch_only = last_branch_only
 
     def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Run the wrapped checker on each branch that restoring a backup created in the history.
@@ -132,7 +135,7 @@ class RestoreAwareChecker(StagedChecker):
         if not find_restores(history):
             yield from iter_check_stages(self._checker, history, budget)
             return
-        to_check = [*split_at_restores(history)][-1 if self._last_branch_only else 0 :]
+        to_check = list(split_at_restores(history))[-1 if self._last_branch_only else 0 :]
         checks = []
         for branch in to_check:
             stages = iter_check_stages(self._checker, branch, budget)

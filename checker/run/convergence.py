@@ -153,7 +153,8 @@ def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, Nod
 
 def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node_b: NodeId) -> str:
     """Describe the keys whose values differ between two nodes, or return "" if none is known."""
-    a, b = flatten_state(states[node_a].state), flatten_state(states[node_b].state)
+    a = flatten_state(states[node_a].state)
+    b = flatten_state(states[node_b].state)
     keys = [key for key in {**a, **b} if not values_equal(a.get(key, ABSENT), b.get(key, ABSENT))]
     if not keys:
         return ""

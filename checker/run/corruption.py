@@ -36,7 +36,8 @@ class CorruptionChecker:
         restart = max(it.end for it in find_fault_intervals(history) if it.f == CORRUPT_FILE)
         reads = [it for it in history.calls if self._is_read(it.invoke)]
         later = [it for it in reads or history.calls if it.is_ok and it.invoke.time >= restart]
-        noun, names = "read" if reads else "operation", ", ".join(nodes)
+        noun = "read" if reads else "operation"
+        names = ", ".join(nodes)
         retried = {it.invoke.f for it in reads if it.invoke.time >= restart}
         stopped = ({it.invoke.f for it in reads if it.is_ok} & retried) - {
             it.invoke.f for it in later

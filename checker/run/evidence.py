@@ -24,7 +24,8 @@ from weaklink.harness.history.operation_report import INCOMPARABLE, get_operatio
 from weaklink.harness.plan.schema import Thresholds
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED
 
-MAX_ERRORS_SHOWN, MAX_ERROR_DETAIL_CHARS = 3, 60
+MAX_ERRORS_SHOWN = 3
+MAX_ERROR_DETAIL_CHARS = 60
 
 
 class DeclaredOperation(Struct, frozen=True):
@@ -70,8 +71,10 @@ class EvidenceChecker:
         is_python: bool = False,
     ) -> None:
         self._is_python = is_python
-        self._operations, self._thresholds = operations, thresholds
-        self._nodes, self._has_checks = nodes, has_checks
+        self._operations = operations
+        self._thresholds = thresholds
+        self._nodes = nodes
+        self._has_checks = has_checks
 
     def required_successes(self) -> dict[str, int]:
         """Return how often each operation must succeed."""
@@ -109,7 +112,8 @@ class EvidenceChecker:
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         required = self.required_successes()
         for name in sorted(self._operations, key=lambda name: name not in calls):
-            operation, minimum = self._operations[name], required[name]
+            operation = self._operations[name]
+            minimum = required[name]
             if succeeded[name] >= minimum:
                 continue
             if succeeded[name]:

@@ -89,8 +89,10 @@ class FaultsAppliedChecker:
         requires_overlap: bool = False,
         nodes: Sequence[str] = (),
     ) -> None:
-        self._expected_kinds, self._required = tuple(expected_kinds), required
-        self._requires_overlap, self._nodes = requires_overlap, nodes
+        self._expected_kinds = tuple(expected_kinds)
+        self._required = required
+        self._requires_overlap = requires_overlap
+        self._nodes = nodes
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that each configured fault was applied at least once and had an effect.
@@ -103,7 +105,8 @@ class FaultsAppliedChecker:
         problems = [
             _not_scheduled_finding(kind, kind) for kind in self._expected_kinds if kind not in kinds
         ]
-        data, faults = {}, find_fault_intervals(history)
+        data = {}
+        faults = find_fault_intervals(history)
         for (kind, package), fault_events in packages:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
             others = [it for it in faults if (it.kind, it.package) != (kind, package)]
@@ -117,7 +120,7 @@ class FaultsAppliedChecker:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         kept = find_open_broken_connections(history.ops) if "step" in self._expected_kinds else ()
-        return CheckResult(Verdict.VALID, None, data, gaps=(*map(_make_connection_gap, kept),))
+        return CheckResult(Verdict.VALID, None, data, gaps=tuple(map(_make_connection_gap, kept)))
 
 
 def _make_connection_gap(kept: BrokenConnection) -> Gap:
@@ -199,7 +202,7 @@ def _not_scheduled_finding(kind: str, name: str) -> Finding:
 
 
 def _describe_not_scheduled(kinds: Sequence[str]) -> str:
-    if [*kinds] == ["step"]:
+    if list(kinds) == ["step"]:
         return "the step of a `step` fault was not reached"
     names = join_with_conjunction([f"`{kind}`" for kind in kinds], "or")
     return f"the run ended before the first {names} fault"
@@ -208,7 +211,7 @@ def _describe_not_scheduled(kinds: Sequence[str]) -> str:
 def _describe_problems(problems: Sequence[Finding]) -> str:
     """Join the findings' messages, with a single clause for all faults that never started."""
     late = [problem for problem in problems if problem.code == FindingCode.FAULT_NOT_SCHEDULED]
-    kinds = [*dict.fromkeys(str(problem.details["name"]) for problem in late)]
+    kinds = list(dict.fromkeys(str(problem.details["name"]) for problem in late))
     messages = (
         _describe_not_scheduled(kinds) if problem in late else problem.message
         for problem in problems
@@ -343,7 +346,7 @@ def _find_obstacles(start: NemesisEvent, others: Sequence[FaultInterval]) -> lis
 
 def _may_explain_skip(fault: FaultInterval, start: NemesisEvent) -> bool:
     """Return whether to mention `fault` in the advice on a skipped operation."""
-    named = {*re.findall(r"[\w-]+\d\b", start.reason)}
+    named = set(re.findall(r"[\w-]+\d\b", start.reason))
     return not named.isdisjoint(fault.nodes) if named else start.kind in _PER_NODE_KINDS
 
 

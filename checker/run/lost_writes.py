@@ -73,16 +73,15 @@ class LostWritesChecker:
         reads = group_by(
             ok_calls(history.calls, "elements"), lambda call: value_key(call.invoke.key)
         )
-        lost, unexpected, duplicated = (
-            list[_AnomalousElement](),
-            list[_AnomalousElement](),
-            list[_AnomalousElement](),
-        )
+        lost = list[_AnomalousElement]()
+        unexpected = list[_AnomalousElement]()
+        duplicated = list[_AnomalousElement]()
         missing: dict[str, list[_AnomalousElement]] = {}
         acknowledged = recovered = 0
         for key_adds in group_by_key(adds):
             key = key_adds[0].invoke.key
-            name, key_reads = "" if key is UNSET else str(key), reads.get(value_key(key), [])
+            name = "" if key is UNSET else str(key)
+            key_reads = reads.get(value_key(key), [])
             final_reads = {
                 read.served_by: read for read in key_reads if read.invoke.time > adds_end
             }
@@ -122,7 +121,8 @@ class LostWritesChecker:
         }
         absent = {"lost": lost} if lost else {}
         absent |= {f"missing at {node}": elements for node, elements in sorted(missing.items())}
-        causes, violations = [], list[Violation]()
+        causes = []
+        violations = list[Violation]()
         for status, elements in absent.items():
             count_text = f"{len(elements):,} of {acknowledged:,} acknowledged elements"
             causes.append(f"{count_text} are {status}: {_format_elements(elements)}")
@@ -184,7 +184,8 @@ def _explain_missing(
 
     `count_text` says how many elements are affected, and `status` is "lost" or "missing at NODE".
     """
-    add, text = element.add, formatting.format_value(element.value)
+    add = element.add
+    text = formatting.format_value(element.value)
     assert add is not None
     rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
     edges = [make_edge(add, read, "rt", rule.name) for read in element.reads]
@@ -196,7 +197,8 @@ def _explain_missing(
 
 def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
     """Build the violation for a set element that one read returned more than once."""
-    text, (read,) = formatting.format_value(element.value), element.reads
+    text = formatting.format_value(element.value)
+    (read,) = element.reads
     rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
     adds = [element.add] if element.add else []
     edges = [make_edge(add, read, "seen", rule.name) for add in adds]
@@ -211,7 +213,8 @@ def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
     the earliest such time, if there is one.
     """
     ordered = sorted(elements, key=lambda element: element.acked_at)
-    acked_at, has_many_sets = ordered[0].acked_at, len({element.key for element in ordered}) > 1
+    acked_at = ordered[0].acked_at
+    has_many_sets = len({element.key for element in ordered}) > 1
     text = formatting.join_truncated(
         formatting.format_value(e.value) + f" of set {e.key}" * has_many_sets for e in ordered
     )

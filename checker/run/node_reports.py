@@ -109,7 +109,9 @@ class SingleLeaderChecker:
                 generation = sum(end < op.time for _, end in resets)
                 _, term, group = parse_role_report(op) or ("", 0, 0)
                 terms.setdefault((generation, group, term), {}).setdefault(str(op.node), op)
-        conflicts = [(term, [*ops.values()]) for (_, _, term), ops in terms.items() if len(ops) > 1]
+        conflicts = [
+            (term, list(ops.values())) for (_, _, term), ops in terms.items() if len(ops) > 1
+        ]
         reports = [_explain_two_leaders(history, term, *ops[:2]) for term, ops in conflicts[:1]]
         return _build_result(
             history, reports, {"terms": len(terms), "with_two_leaders": len(conflicts)}
@@ -192,10 +194,8 @@ def _explain_log_match(node: str, match: _LogMatch) -> _NodeFinding:
     count_text = f", the first of {match.count:,} lines that match" if match.count > 1 else ""
     is_literal = re.fullmatch(r"[^\\.^$*+?()\[\]{}|]*", match.pattern)
     matched = f'"{match.pattern}"' if is_literal else f'a line that matches "{match.pattern}"'
-    message, source = (
-        f"{node} logged {matched}",
-        f"{node}/node.log, line {match.number}{count_text}:",
-    )
+    message = f"{node} logged {matched}"
+    source = f"{node}/node.log, line {match.number}{count_text}:"
     fields: dict[str, Any] = {"pattern": match.pattern, "line": match.number, "count": match.count}
     return _NodeFinding(
         FindingCode.FORBIDDEN_LOG_LINE.finding(message, **fields),
@@ -291,8 +291,9 @@ def _build_result(
         sorted(reports, key=lambda report: report.excerpt.time),
         lambda report: (report.finding.code, *report.finding.identity.values()),
     )
-    findings, excerpts = [], []
-    for group in [*by_failure.values()][:MAX_EXCERPTS]:
+    findings = []
+    excerpts = []
+    for group in list(by_failure.values())[:MAX_EXCERPTS]:
         finding, excerpt = group[0]
         details = {**finding.details, "node": excerpt.node, "time_ns": excerpt.time}
         findings.append(replace(finding, details=details))

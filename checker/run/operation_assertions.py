@@ -89,9 +89,12 @@ class OperationAssertionChecker:
     ) -> None:
         self._is_scenario = is_scenario
         self._has_lasting_faults = has_lasting_faults
-        self._placement, self._allows_outage = placement, allows_outage
-        self._operations, self._recovery_time = operations, recovery_time
-        self._live_clients, self._is_python = live_clients, is_python
+        self._placement = placement
+        self._allows_outage = allows_outage
+        self._operations = operations
+        self._recovery_time = recovery_time
+        self._live_clients = live_clients
+        self._is_python = is_python
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Judge each completed operation. `data["excused"]` counts the errors by their excuse."""
@@ -127,7 +130,7 @@ class OperationAssertionChecker:
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
         if false_assertions and self._is_python:
             data["warning"] = _describe_excused_assertions(false_assertions)
-        gaps = () if self._is_scenario else (*self._find_gaps(calls),)
+        gaps = () if self._is_scenario else tuple(self._find_gaps(calls))
         return CheckResult(Verdict.VALID, None, data, gaps=gaps)
 
     def _find_gaps(self, calls: Sequence[Call]) -> Iterator[Gap]:
@@ -192,9 +195,12 @@ class OperationAssertionChecker:
         """Return the excuse of each of `errors` that has one, by the index of its invocation."""
         outages = find_node_outages(calls) if errors else ()
         startup = {call.invoke.index for it in outages if it.is_startup for call in it.calls}
-        excuses, timeouts, forbidden = dict[int, ErrorExcuse](), list[Call](), list[Call]()
+        excuses = dict[int, ErrorExcuse]()
+        timeouts = list[Call]()
+        forbidden = list[Call]()
         for call in errors:
-            op, index = call.last_op, call.invoke.index
+            op = call.last_op
+            index = call.invoke.index
             report = get_operation_report(op)
             if not (_has_unserved_request(op) or report.session_expired):
                 continue
@@ -286,7 +292,8 @@ def _has_unserved_request(op: Op) -> bool:
 def _is_stall(timeout: Call, calls: Sequence[Call]) -> bool:
     """Return whether no operation was served during the middle half of one that timed out."""
     margin = (timeout.end_time - timeout.invoke.time) // 4
-    start, end = timeout.invoke.time + margin, timeout.end_time - margin
+    start = timeout.invoke.time + margin
+    end = timeout.end_time - margin
     return not any(
         start <= it.invoke.time and it.end_time <= end and was_served(it) for it in calls
     )
@@ -326,7 +333,8 @@ def _describe_excused_assertions(calls: Sequence[Call]) -> str:
 
 def _explain_assertions(failed: Sequence[Call]) -> Violation:
     first = failed[0]
-    name, detail = first.invoke.f, str(first.last_op.error[-1])
+    name = first.invoke.f
+    detail = str(first.last_op.error[-1])
     headline = f"an assertion in `{name}` failed: {detail}"
     rule = ConsistencyRule(FindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
     message = f"{detail} (assertions failed in {pluralize(len(failed), 'operation')})"

@@ -74,22 +74,27 @@ class PropertyChecker:
         has_long_watch: bool = False,
         has_lasting_faults: bool = False,
     ) -> None:
-        self._recovery_time, self._is_live = recovery_time, is_live
+        self._recovery_time = recovery_time
+        self._is_live = is_live
         self._reports_wait = is_live or has_lasting_faults
         self.name = prop.name
-        self._property, self._has_own_user = prop, has_own_user
+        self._property = prop
+        self._has_own_user = has_own_user
         self._has_long_watch = has_long_watch and prop.settle > 0 and not prop.sets_settle
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Decide the property from the recorded evaluations of its query."""
-        prop, log = self._property, OperationLog()
+        prop = self._property
+        log = OperationLog()
         for op in history.ops:
             log.add(op)
         monitor = (
             AlwaysMonitor(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyMonitor(prop)
         )
-        baseline, outages, timeline = None, _Outages(), _Timeline()
-        evaluations = [*filter(None, (decode_evaluation(prop, op) for op in history.ops))]
+        baseline = None
+        outages = _Outages()
+        timeline = _Timeline()
+        evaluations = list(filter(None, (decode_evaluation(prop, op) for op in history.ops)))
         answered: list[tuple[Evaluation, Assessment]] = []
         for evaluation in evaluations:
             if evaluation.phase is EvaluationPhase.BASELINE:
@@ -104,7 +109,8 @@ class PropertyChecker:
                     outages.setdefault(monitor.evaluated, []).append((evaluation, assessment))
 
         conclusion = monitor.conclude()
-        assessment, last = conclusion.assessment, conclusion.evaluation
+        assessment = conclusion.assessment
+        last = conclusion.evaluation
         data: dict[str, Any] = {"evaluated": monitor.evaluated, "failed_queries": monitor.failed}
         if last and assessment.status is AssessmentStatus.WRONG:
             question = find_unclassified_dependency(history, assessment.code)
@@ -221,7 +227,9 @@ class PropertyChecker:
         The "evidence" entry is text for the user, such as "12 values compared; evaluated 30 times".
         `last` is the last evaluation of the property's query.
         """
-        prop, data, parts = self._property, dict[str, Any](), []
+        prop = self._property
+        data = dict[str, Any]()
+        parts = []
         if monitor.compared:
             data["compared"] = monitor.compared
             parts.append(f"{pluralize(monitor.compared, 'value')} compared")
@@ -262,14 +270,12 @@ class PropertyChecker:
         if evaluation.node:
             cause += f" on {evaluation.node}"
             headline += f" on {evaluation.node}"
-        rule, related = (
-            ConsistencyRule(failure.code, failure.label, headline),
-            _find_related_calls(history.calls, failure),
-        )
+        rule = ConsistencyRule(failure.code, failure.label, headline)
+        related = _find_related_calls(history.calls, failure)
         if failure.related_values:
-            data = data | {"offending_values": [*failure.related_values[:MAX_OFFENDING_VALUES]]}
+            data = data | {"offending_values": list(failure.related_values[:MAX_OFFENDING_VALUES])}
             if failure.related_field:
-                data["offending_field"] = [*failure.related_field]
+                data["offending_field"] = list(failure.related_field)
         fields = {
             "message": normalize_summary(failure.condition) if failure.condition else None,
             "found": failure.found and normalize_message(failure.found),

@@ -336,7 +336,8 @@ class RecoveryAnalysis:
         times = [attempt.invoke.time for attempt in sent]
         outcomes = [not is_bad(attempt) for attempt in sent]
         for period in find_bad_periods(times, outcomes, standard, since, self._limit):
-            start, stop = period.start, period.stop
+            start = period.start
+            stop = period.stop
             is_total = not any(outcomes[(start + stop) // 2 : stop])
             earlier = attempts[: len(attempts) - len(sent) + (stop if is_total else start)]
             yield Disruption(

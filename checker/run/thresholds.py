@@ -61,7 +61,7 @@ class _Shortfall(NamedTuple):
 
     def __str__(self) -> str:
         return (
-            f"{join_with_conjunction([*self.counts], 'and')}, but `thresholds.{self.key}` "
+            f"{join_with_conjunction(list(self.counts), 'and')}, but `thresholds.{self.key}` "
             f"requires {self.minimum:,}{' each' if len(self.counts) > 1 else ''}"
         )
 
@@ -118,7 +118,7 @@ class ThresholdChecker(StagedChecker):
 
     def find_shortfalls(self, history: History) -> list[str]:
         """Describe each minimum number of successful operations that the history does not reach."""
-        return [*map(str, self._find_missed(history))]
+        return list(map(str, self._find_missed(history)))
 
     def _find_missed(self, history: History) -> list[_Shortfall]:
         ok_ops = [call.last_op for call in history.calls if call.is_ok]

@@ -99,7 +99,8 @@ def ignore_element_order(txns: TransactionTable, keys: Collection[int]) -> Trans
     Raises:
         TooManyReadsError: If the result would exceed MAX_MEMBERSHIP_READS.
     """
-    builder, no_writer = ReadsFromBuilder(txns), len(txns)
+    builder = ReadsFromBuilder(txns)
+    no_writer = len(txns)
     is_selected = np.isin(txns.key, list(keys))
     reads, writes = (np.flatnonzero(is_selected & mask) for mask in (txns.is_read, txns.is_write))
     element_read, values, index = builder.expand_elements(reads, txns.size)
@@ -111,7 +112,8 @@ def ignore_element_order(txns: TransactionTable, keys: Collection[int]) -> Trans
         + np.append(writer[writes], element_writer),
         return_inverse=True,
     )
-    parent, key_count = pairs // (no_writer + 1), len(txns.key_names)
+    parent = pairs // (no_writer + 1)
+    key_count = len(txns.key_names)
     first_subkey = np.searchsorted(parent, np.arange(key_count + 1))
     fan_out = np.diff(first_subkey)[txns.key[reads]]
     if fan_out.sum() > MAX_MEMBERSHIP_READS:
@@ -200,13 +202,18 @@ def _copy_reads(
     is_first = (
         np.diff(txns.txn[reads], prepend=-1) | np.diff(txns.position[reads], prepend=-1)
     ) != 0
-    source, txn = txns.txn[reads[is_first]], len(txns) + np.cumsum(is_first) - 1
+    source = txns.txn[reads[is_first]]
+    txn = len(txns) + np.cumsum(is_first) - 1
     process = txns.process.max() + 1 + np.arange(len(source))
-    call, ret = txns.call[source], txns.ret[source]
+    call = txns.call[source]
+    ret = txns.ret[source]
     if in_session:
-        process, call = np.append(process, txns.process[source]), np.append(call, call - 1)
-        ret, txn = np.append(ret, np.full_like(ret, FOREVER)), np.append(txn, txn + len(source))
-        source, reads = np.tile(source, 2), np.tile(reads, 2)
+        process = np.append(process, txns.process[source])
+        call = np.append(call, call - 1)
+        ret = np.append(ret, np.full_like(ret, FOREVER))
+        txn = np.append(txn, txn + len(source))
+        source = np.tile(source, 2)
+        reads = np.tile(reads, 2)
     copied = {
         name: np.append(getattr(txns, name), getattr(txns, name)[rows])
         for rows, names in (

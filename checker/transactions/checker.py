@@ -493,7 +493,8 @@ def _suggest_options(
 def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[str, Any]:
     """Return the number of transactions with each outcome and the number of keys, for reports."""
     counts = np.bincount(txns.outcome, minlength=len(OP_TYPES)).tolist()
-    ok, failed = counts[OP_TYPES.index(OK)], counts[OP_TYPES.index(FAIL)]
+    ok = counts[OP_TYPES.index(OK)]
+    failed = counts[OP_TYPES.index(FAIL)]
     return {
         "transactions": len(txns),
         "ok": ok,

@@ -163,7 +163,8 @@ class _CycleProver:
     """
 
     def __init__(self, graph: DependencyGraph, refutations: Sequence[CycleProof]) -> None:
-        self._graph, self._refutations = graph, refutations
+        self._graph = graph
+        self._refutations = refutations
         self._edge_ids = np.arange(graph.edge_count, dtype=np.int32)
         self._out_edges = graph.adjacency(graph.edges.source, self._edge_ids)
         self._uses_direct_visibility = graph.level.isolation in DIRECT_VISIBILITY_LEVELS
@@ -206,7 +207,8 @@ class _CycleProver:
 
     def _find_closing_edge(self) -> int:
         """Return the number of an edge that forms a cycle together with edges added before it."""
-        graph, source = self._graph, self._graph.edges.source
+        graph = self._graph
+        source = self._graph.edges.source
         if graph.has_cycle:
             return graph.edge_count - 1
         _, _, order, count = graph.topological_sort()
@@ -220,7 +222,7 @@ class _CycleProver:
                 int(e) for e in in_edges[offsets[v] : offsets[v + 1]] if is_unsorted[source[e]]
             )
             v = int(source[edges[v]])
-        return max([*edges.values()][[*edges].index(v) :])
+        return max(list(edges.values())[list(edges).index(v) :])
 
     def _shortest_path(self, start: int, end: int, limit: int) -> list[int]:
         """Return the edges of a shortest path from graph node `start` to `end`.
@@ -304,12 +306,11 @@ class _CycleProver:
         Depending on the edge's `kind`, `cause` is the row of a read, a key, or the index of a
         refutation. `premises` are the steps from which the edge was inferred.
         """
-        reads_from, per_txn = self._graph.reads_from, self._graph.events_per_txn
-        key, reader, writer = (
-            cause if kind in (NO_CONFLICT, dependency_graph.VERSION_ORDER) else -1,
-            INITIAL_WRITER,
-            INITIAL_WRITER,
-        )
+        reads_from = self._graph.reads_from
+        per_txn = self._graph.events_per_txn
+        key = cause if kind in (NO_CONFLICT, dependency_graph.VERSION_ORDER) else -1
+        reader = INITIAL_WRITER
+        writer = INITIAL_WRITER
         if kind in (READS_FROM, REPLACED, WRITE_ORDER, ANTI_DEPENDENCY):
             reader, key, writer = (int(column[cause]) for column in reads_from.reads)
         txns = source // per_txn, target // per_txn, reader, writer

@@ -96,15 +96,11 @@ class DependencyGraph:
         These are write-read edges from `reads_from`, and session and real-time order, as far as the
         isolation `level` requires them. Inferred edges are added later.
         """
-        self.reads_from, self.level, self.semantics = (
-            reads_from,
-            level,
-            LEVEL_SEMANTICS[level.isolation],
-        )
-        self.events_per_txn, self.txn_count = (
-            self.semantics.events_per_txn,
-            len(reads_from.committed),
-        )
+        self.reads_from = reads_from
+        self.level = level
+        self.semantics = LEVEL_SEMANTICS[level.isolation]
+        self.events_per_txn = self.semantics.events_per_txn
+        self.txn_count = len(reads_from.committed)
         reader, key, writer = reads_from.reads
         self.reads = reads_from.first_read, key, writer
         self.edges = EdgeColumns(*np.empty((4, 0), np.int32))
@@ -233,7 +229,8 @@ class DependencyGraph:
         of all values that it read. Read atomic also counts the reader's predecessors in session or
         real-time order, if the level includes that order.
         """
-        reads_from, order = self.reads_from, self.level.order
+        reads_from = self.reads_from
+        order = self.level.order
         is_atomic = self.level.isolation == isolation_levels.READ_ATOMIC
         chain, position, _ = _session_chains(reads_from, order == REAL_TIME_ORDER, by_reads=False)
         writers = _index_writers(reads_from, chain, position)
@@ -337,7 +334,8 @@ class DependencyGraph:
         only if exactly one edge was added since the last call.
         """
         if not reset:
-            a, b = self.edges.source[self.edge_count - 1], self.edges.target[self.edge_count - 1]
+            a = self.edges.source[self.edge_count - 1]
+            b = self.edges.target[self.edge_count - 1]
             self.last_before[b] = np.maximum(self.last_before[a], self.last_before[b])
             self.first_after[a] = np.minimum(self.first_after[a], self.first_after[b])
             self.before_changed[b] = self.after_changed[a] = 1
@@ -346,7 +344,8 @@ class DependencyGraph:
             reset=reset
             and (rounds == 0 or (self.uses_chain_cover and rounds < MAX_CHAIN_COVER_ROUNDS))
         ):
-            before_changed, after_changed = self.before_changed, self.after_changed
+            before_changed = self.before_changed
+            after_changed = self.after_changed
             self.before_changed, self.after_changed = (
                 np.zeros_like(before_changed),
                 np.zeros_like(after_changed),
@@ -394,7 +393,8 @@ class DependencyGraph:
             clocks: The vector clock of each graph node, which tells which nodes precede that node.
             changed: One flag per graph node. Only flagged nodes are examined.
         """
-        txn, key = self.writers.txn, self.writers.key
+        txn = self.writers.txn
+        key = self.writers.key
         rows = (txn, key, txn) if rule == NO_CONFLICT else self.reads_from.reads
         while not self._run_edge_kernel(
             graph_kernels.infer_edges, rule, self.events_per_txn, self.semantics.ww_end_to_end,
@@ -474,10 +474,8 @@ def _session_chains(
         Each transaction's chain, its position in that chain, and the number of chains.
     """
     ids = _sort_by_session(reads_from)
-    returned, indeterminate = (
-        ids[reads_from.ret[ids] != FOREVER],
-        ids[reads_from.ret[ids] == FOREVER],
-    )
+    returned = ids[reads_from.ret[ids] != FOREVER]
+    indeterminate = ids[reads_from.ret[ids] == FOREVER]
     runs = [
         *np.split(returned, np.flatnonzero(np.diff(reads_from.process[returned])) + 1),
         *indeterminate[:, None],
@@ -504,7 +502,8 @@ def _index_writers(reads_from: ReadsFrom, chain: Column, position: Column) -> Wr
     """
     txn, key = reads_from.writes
     order = np.lexsort((position[txn], chain[txn], key))
-    txn, key = txn[order], key[order]
+    txn = txn[order]
+    key = key[order]
     begin = np.flatnonzero(np.diff(key, prepend=-1) | np.diff(chain[txn], prepend=-1))
     first_group = np.searchsorted(key[begin], np.arange(reads_from.key_count + 1))
     return WriterIndex(

@@ -75,7 +75,9 @@ ALIASES = {
     SERIALIZABLE: ("pl-3", "serializability", "conflict serializable"),
 }
 
-NO_ORDER, SESSION_ORDER, REAL_TIME_ORDER = "", "strong session", "strong"
+NO_ORDER = ""
+SESSION_ORDER = "strong session"
+REAL_TIME_ORDER = "strong"
 ORDERS = (NO_ORDER, SESSION_ORDER, REAL_TIME_ORDER)  # each implies those before it
 
 

@@ -38,7 +38,9 @@ from weaklink.harness.history.values import (
 )
 
 TXN = "txn"
-READ, APPEND, WRITE = "r", "append", "w"
+READ = "r"
+APPEND = "append"
+WRITE = "w"
 
 Column = np.ndarray[Any, np.dtype[Any]]
 
@@ -113,7 +115,8 @@ class TransactionTable(Struct, frozen=True):
 
     def get_call(self, txn: int) -> Call:
         """Return a transaction's invocation and completion from the history."""
-        ops, completion = self.history.ops, int(self.completion_index[txn])
+        ops = self.history.ops
+        completion = int(self.completion_index[txn])
         return Call(ops[int(self.invoke_index[txn])], ops[completion] if completion >= 0 else None)
 
     def raw_value(self, micro_op: int) -> Any:
@@ -159,13 +162,12 @@ def parse_transactions(history: History) -> TransactionTable:
     """
     columns = history.columns
     if columns is None:
-        invokes, partner = (
-            np.array(history.invocation_indices, np.int64),
-            np.array(history.partner, np.int64),
-        )
+        invokes = np.array(history.invocation_indices, np.int64)
+        partner = np.array(history.partner, np.int64)
         process = np.array([history.ops[i].process for i in history.invocation_indices], np.int64)
     else:
-        invokes, partner = columns.invocation_indices(), columns.partner
+        invokes = columns.invocation_indices()
+        partner = columns.partner
         process = columns.process[invokes]
     completions = partner[invokes]
     ranks = np.empty(len(partner), np.int64)  # At equal times, calls precede returns.
@@ -201,7 +203,8 @@ def split_by_key(txns: TransactionTable) -> TransactionTable:
     The result is strict serializable if and only if each key is linearizable (locality; Herlihy and
     Wing 1990).
     """
-    key_count, key = len(txns.key_names), txns.parent_key(txns.key)
+    key_count = len(txns.key_names)
+    key = txns.parent_key(txns.key)
     order = np.lexsort((key, txns.txn))
     pairs, txn = np.unique((txns.txn * key_count + key)[order], return_inverse=True)
     process = (
@@ -241,7 +244,8 @@ def apply_initial_values(
             for name in txns.key_names
         ]
     initial_keys = list(map(value_key, initial_values))
-    txn, key = txns.txn.tolist(), txns.key.tolist()
+    txn = txns.txn.tolist()
+    key = txns.key.tolist()
     # Null becomes an ordinary value.
     value = np.where(txns.value == 0, txns.value_count, txns.value)
     matching = [i for i in range(len(key)) if value_key(txns.raw_value(i)) == initial_keys[key[i]]]
@@ -306,7 +310,8 @@ def _parse_columns(
     invoked, rows = offsets[np.stack((invokes, sources))][:, txn] + positions_in_group(txn)
     f = micro_ops.f[rows]
     is_write = np.array(micro_ops.f_names)[f] != READ
-    is_list, value = micro_ops.size[rows] >= 0, micro_ops.value[rows]
+    is_list = micro_ops.size[rows] >= 0
+    value = micro_ops.value[rows]
     no_write = not is_write.any()
     is_list_append = APPEND in micro_ops.f_names or bool(
         no_write and (is_list | (value == NULL)).all()
@@ -316,7 +321,7 @@ def _parse_columns(
     is_valid &= is_list <= (is_list_append & ~is_write)
     if is_list_append:
         is_valid &= is_write | is_list | (value == NULL)
-    if not is_valid.all() or not {*micro_ops.f_names} <= {
+    if not is_valid.all() or not set(micro_ops.f_names) <= {
         READ,
         APPEND if is_list_append else WRITE,
     }:
@@ -385,7 +390,8 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
         WRITE not in fs and _LIST_READ_TYPES.issuperset(map(type, cells))
     )
     is_write = np.array([f != READ for f in fs], np.bool_)
-    size, lists = np.zeros(len(fs), np.int64), list[Any]()
+    size = np.zeros(len(fs), np.int64)
+    lists = list[Any]()
     if is_list_append:
         lists = [cell if f == READ else None for f, cell in zip(fs, cells, strict=True)]
         if not _LIST_READ_TYPES.issuperset(map(type, lists)):
@@ -424,7 +430,8 @@ def _validate(history: History, write_f: str) -> None:
     write.
     """
     for index in history.invocation_indices:
-        op, completion = history.ops[index], history.partner[index]
+        op = history.ops[index]
+        completion = history.partner[index]
         if op.f != TXN and not _is_micro_op_list(op.value):
             raise MalformedHistoryError(
                 f"{op.f} is not a transaction: its value must be {EXPECTED_FORMAT}", index

@@ -102,7 +102,8 @@ class ReadsFrom(Struct, frozen=True, dict=True):
         held before still holds.
         """
         new_id = np.full(len(self.committed) + 1, INITIAL_WRITER - 1)
-        new_id[txns], new_id[INITIAL_WRITER] = np.arange(len(txns)), INITIAL_WRITER
+        new_id[txns] = np.arange(len(txns))
+        new_id[INITIAL_WRITER] = INITIAL_WRITER
 
         def filter_rows(*columns: Column) -> tuple[Column, ...]:
             is_kept = np.min(columns, axis=0) >= INITIAL_WRITER
@@ -225,7 +226,8 @@ class ReadsFromBuilder:
         self.add_anomalies("G1b", is_intermediate, reads, writes)
         self.committed[txn[writes[is_other]]] = True
         is_row = is_other | (values == 0)
-        reads, writer = reads[is_row], np.where(is_other, txn[writes], INITIAL_WRITER)[is_row]
+        reads = reads[is_row]
+        writer = np.where(is_other, txn[writes], INITIAL_WRITER)[is_row]
         _, first, group = np.unique(self.txn_key[reads], return_index=True, return_inverse=True)
         self.add_anomalies(
             "unrepeatable", writer != writer[first[group]], reads, reads[first[group]]
@@ -255,7 +257,8 @@ class ReadsFromBuilder:
         is_ambiguous = np.isin(versions, self.ambiguous) | ((values == 0) & (writes >= 0))
         if is_ambiguous.any():
             raise self._ambiguous_read_error(int(reads[is_ambiguous.argmax()]))
-        is_unwritten, failed = (writes < 0) & report, self.failed_writes[versions]
+        is_unwritten = (writes < 0) & report
+        failed = self.failed_writes[versions]
         self.add_anomalies(
             np.where(failed < 0, "phantom", "G1a"), is_unwritten, reads, failed, index
         )
@@ -306,7 +309,8 @@ class ReadsFromBuilder:
         follows its own transaction's write to the same key, the read should have seen that write.
         It is recorded as an `internal` anomaly.
         """
-        own, value = self.prev_write[reads], self.txns.value
+        own = self.prev_write[reads]
+        value = self.txns.value
         is_other = (own < 0) | (value[own] != value[reads])
         self.add_anomalies("internal", is_other & (own >= 0), reads, own)
         return reads[is_other], value[reads[is_other]]
@@ -321,17 +325,20 @@ class ReadsFromBuilder:
             Two parallel arrays: the indices of the reads, and each read's last foreign element, or
                 0 if it has none.
         """
-        txns, size = self.txns, self.external_sizes()
+        txns = self.txns
+        size = self.external_sizes()
         last_index = size - 1
         # The reader's own trailing appends show no order, because they may not be installed yet.
         # If a foreign element follows one of them, the whole list shows the order of the appends.
         self.is_interleaved = txns.is_read & (size < 0)
         for read in np.flatnonzero(self.is_interleaved).tolist():
-            own, seen = self._earlier_writes(read), self._read_elements(read)
+            own = self._earlier_writes(read)
+            seen = self._read_elements(read)
             size[read] = len(seen)
             last_index[read] = max((i for i, it in enumerate(seen) if it not in own), default=-1)
         order = reads[np.lexsort((size[reads], txns.key[reads]))]
-        elements, full_reads = txns.elements.data, dict[int, bool]()
+        elements = txns.elements.data
+        full_reads = dict[int, bool]()
         for key_reads in np.split(order, np.flatnonzero(np.diff(txns.key[order])) + 1):
             rows = zip(
                 key_reads.tolist(),
@@ -341,7 +348,8 @@ class ReadsFromBuilder:
             )
             full_reads |= self._compare_lists({read: elements[i : i + n] for read, i, n in rows})
         self._check_full_lists(full_reads, size, last_index)
-        index, last = last_index[reads], np.zeros(len(reads), np.int64)
+        index = last_index[reads]
+        last = np.zeros(len(reads), np.int64)
         last[index >= 0] = txns.elements[(txns.value[reads] + index)[index >= 0]]
         return reads, last
 
@@ -369,7 +377,8 @@ class ReadsFromBuilder:
 
         Returns -1 if the transaction's own elements are mixed in among the others.
         """
-        txns, own = self.txns, self._earlier_writes(read)
+        txns = self.txns
+        own = self._earlier_writes(read)
         seen = self._read_elements(read)
         others = seen[: max(len(seen) - len(own), 0)]
         if others + own != seen:
@@ -395,7 +404,8 @@ class ReadsFromBuilder:
                 order of the key's appends.
         """
         longest = next(
-            (read for read in reversed([*lists]) if _first_duplicate_index(lists[read]) < 0), None
+            (read for read in reversed(list(lists)) if _first_duplicate_index(lists[read]) < 0),
+            None,
         )
         divergent = [
             r for r, seen in lists.items() if longest is None or seen != lists[longest][: len(seen)]
@@ -434,7 +444,8 @@ class ReadsFromBuilder:
         # another transaction's append follows, all of them must be present.
         # The arrays are reversed so that a repeated element has its first position.
         position = VectorizedIntMap((reads * len(txn) + writes)[::-1], index[::-1])
-        previous, following = self.prev_write[writes], self.next_write[writes]
+        previous = self.prev_write[writes]
+        following = self.next_write[writes]
         earlier, later = (position[reads * len(txn) + other] for other in (previous, following))
         is_partial = (previous >= 0) & ((earlier < 0) | (earlier > index))
         self.add_anomalies("partial-append", is_partial, reads, previous, index)
@@ -454,7 +465,8 @@ class ReadsFromBuilder:
         If its transaction committed, that transaction wrote the key again after the whole list.
         Only one is added for each key, because their mutual order is unknown.
         """
-        key, txn = self.txns.key, self.txns.txn
+        key = self.txns.key
+        txn = self.txns.txn
         interrupted = interrupted[self.txns.outcome[txn[interrupted]] == OP_TYPES.index(OK)]
         keys, first = np.unique(key[interrupted], return_index=True)
         ends = VectorizedIntMap(key[observed], np.arange(len(observed)))[keys] + 1
@@ -478,7 +490,8 @@ class VectorizedIntMap:
 
     def __init__(self, keys: Column, values: Column) -> None:
         order = np.argsort(keys, kind="stable")
-        self.keys, self.values = keys[order], values[order]
+        self.keys = keys[order]
+        self.values = values[order]
 
     def __getitem__(self, keys: Column) -> Column:
         """Return each key's value (the last one, for a duplicate key), or -1 if missing."""

@@ -273,7 +273,8 @@ def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
     last call among the version's writer and readers.
     """
     index = reads_from.versions
-    key_count, version_count = reads_from.key_count, reads_from.key_count + len(index.key)
+    key_count = reads_from.key_count
+    version_count = reads_from.key_count + len(index.key)
     txn = np.repeat(np.arange(len(reads_from.committed)), np.diff(index.first_write))
     readers = np.diff(index.first_reader)
     version = np.append(
@@ -281,10 +282,12 @@ def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
     )
     accessor = np.append(txn, index.reader)
     ret = np.minimum(reads_from.ret, FOREVER // 4)  # avoids overflow when doubled
-    first, last = np.full(version_count, FOREVER // 4), np.full(version_count, -1)
+    first = np.full(version_count, FOREVER // 4)
+    last = np.full(version_count, -1)
     np.minimum.at(first, version, ret[accessor])
     np.maximum.at(last, version, reads_from.call[accessor])
-    first, last = 2 * first[key_count:], 2 * last[key_count:]
+    first = 2 * first[key_count:]
+    last = 2 * last[key_count:]
     zones = np.flatnonzero(first < last)
     zones = zones[np.lexsort((first[zones], index.key[zones]))]
     if len(zones):
@@ -322,7 +325,8 @@ class _WriteOrderSearch:
         The search infers the forced orders, and guesses the others with backtracking. The result is
         unknown if the budget runs out, or after `max_guesses` guesses (None for no limit).
         """
-        graph, txn_id = self._graph, self._graph.reads_from.txn_id
+        graph = self._graph
+        txn_id = self._graph.reads_from.txn_id
         refutations: list[CycleProof] = []
         # (edge count before the guess, first writer, second)
         tried: list[tuple[int, int, int]] = []
@@ -404,7 +408,8 @@ class _WriteOrderSearch:
         pair is to blame.
         """
         graph = self._graph
-        reads_from, versions = graph.reads_from, graph.reads_from.versions
+        reads_from = graph.reads_from
+        versions = graph.reads_from.versions
         if self._is_psi:  # Ignore the writes: any topological order is a candidate.
             versions = versions._replace(first_write=np.zeros_like(versions.first_write))
         predecessors = graph.predecessors()
@@ -431,7 +436,8 @@ class _WriteOrderSearch:
         position = np.empty(graph.node_count, np.int32)
         position[order] = np.arange(len(order))
         source, target = (position[column[: graph.edge_count]] for column in graph.edges[:2])
-        reads_from, no_conflict = graph.reads_from, NO_CONFLICT in graph.semantics.rules
+        reads_from = graph.reads_from
+        no_conflict = NO_CONFLICT in graph.semantics.rules
         return bool(np.all(source < target)) and graph_kernels.verify_schedule(
             order,
             graph.events_per_txn,

@@ -31,12 +31,10 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
 
-UNKNOWN_ACCOUNT, NULL_BALANCE, WRONG_TOTAL, NEGATIVE_BALANCE = (
-    "unexpected-key",
-    "nil-balance",
-    "wrong-total",
-    "negative-value",
-)
+UNKNOWN_ACCOUNT = "unexpected-key"
+NULL_BALANCE = "nil-balance"
+WRONG_TOTAL = "wrong-total"
+NEGATIVE_BALANCE = "negative-value"
 ERROR_LABELS = {  # The rule's name, and the field in which Jepsen reports the detail.
     UNKNOWN_ACCOUNT: ("unknown account", "unexpected"),
     NULL_BALANCE: ("account without a balance", "nils"),
@@ -258,7 +256,8 @@ def _explain_first_error(
     If its sum differs from the expected `total`, the violation lists the transfers in `calls` of
     which the read may have seen only one side.
     """
-    error, more = errors[0], len(errors) - 1
+    error = errors[0]
+    more = len(errors) - 1
     read = error.read
     suspects = _find_suspect_transfers(error, total, calls) if error.type == WRONG_TOTAL else []
     message = f"{format_process(read)} read {error.description}"
@@ -293,7 +292,8 @@ def _find_suspect_transfers(error: BadBankRead, total: int, calls: Sequence[Call
 
     These started before the read returned, and their amount equals the difference from `total`.
     """
-    amount, end = abs(error.detail - total), error.read.end_time
+    amount = abs(error.detail - total)
+    end = error.read.end_time
     return [
         call
         for call in reversed(calls)

@@ -54,7 +54,8 @@ class CounterBoundsChecker(IndependentChecker):
         rows = []
         for read in reads:
             # An add that is invoked at the instant the read returns may count.
-            called, returned = (read.invoke.time, read.end_time + 1)
+            called = read.invoke.time
+            returned = read.end_time + 1
             lowest = inc_acked(called) - dec_invoked(returned)
             highest = inc_invoked(returned) - dec_acked(called)
             rows.append([lowest, parse_amount(read.last_op), highest])

@@ -163,11 +163,10 @@ def _explain_fork(
 
     `writers` has the call that wrote each key, and `count` is the total number of such pairs.
     """
-    key_a, key_b = (
-        sort_values(first.present_keys - second.present_keys)[0],
-        sort_values(second.present_keys - first.present_keys)[0],
-    )
-    label_a, label_b = formatting.format_value(key_a), formatting.format_value(key_b)
+    key_a = sort_values(first.present_keys - second.present_keys)[0]
+    key_b = sort_values(second.present_keys - first.present_keys)[0]
+    label_a = formatting.format_value(key_a)
+    label_b = formatting.format_value(key_b)
     message = (
         f"{format_process(first.call)} saw the write of key {label_a} and not that of key "
         f"{label_b}, "
@@ -221,7 +220,8 @@ class CausalReverseChecker(IndependentChecker):
         times = [ack_times[value] for value in ack_order]
         reads = sort_by_completion(ok_calls(calls, "read"))
         errors: list[dict[str, Any]] = []
-        count, violation = 0, None
+        count = 0
+        violation = None
         for read in reads:
             seen = writes.keys() & set(read_elements(read))
             if not seen:
@@ -249,10 +249,8 @@ class CommentsChecker(CausalReverseChecker):
 
 def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
     """Build the violation for a read that saw the write `latest` but not the earlier `write`."""
-    new, old = (
-        formatting.format_value(latest.invoke.value),
-        formatting.format_value(write.invoke.value),
-    )
+    new = formatting.format_value(latest.invoke.value)
+    old = formatting.format_value(write.invoke.value)
     message = (
         f"{format_process(read)} read {new} without {old}, which had been written before the "
         f"write of {new} began"
@@ -358,7 +356,8 @@ def _explain_missing_part(
         writes = [writes[-1 - missing], writes[-1 - present]]
     elif len(writes) != 1:
         return Violation(rule, message, read)
-    old, new = writes[0], writes[-1]
+    old = writes[0]
+    new = writes[-1]
     edges = [make_edge(old, new, "process"), make_edge(new, read, "wr", later)]
     edges += [make_edge(read, old, "rw", "an earlier part is missing")]
     return Violation(rule, message, read, writes, edges)

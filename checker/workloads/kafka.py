@@ -188,7 +188,8 @@ def _make_anomaly(
     *others, culprit = calls = [txn.call for txn in txns]
     edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds or ["process"]))
     headline = next(message for part, message in HEADLINES.items() if part in name)
-    rule, fields = ConsistencyRule(FindingCode.KAFKA_ANOMALY, name, headline), {"anomaly": name}
+    rule = ConsistencyRule(FindingCode.KAFKA_ANOMALY, name, headline)
+    fields = {"anomaly": name}
     message = f"{name}: {text}"
     return KafkaAnomaly(
         rule, message, culprit, others, edges, fields=fields, type=name, detail=detail
@@ -304,7 +305,7 @@ class KafkaLogIndex:
                 for offset, value in records:
                     if offset is not None:
                         seen[key].setdefault(offset, {})[value] = None
-        self.entries = {key: [(o, [*log[o]]) for o in sorted(log)] for key, log in seen.items()}
+        self.entries = {key: [(o, list(log[o])) for o in sorted(log)] for key, log in seen.items()}
         self.indexes: dict[str, dict[Hashable, list[int]]] = defaultdict(dict)
         self.position: dict[LogMessage, int] = {}  # The last index where it is the first value.
         for key, log in self.entries.items():
@@ -448,7 +449,8 @@ def _check_consecutive(
     `txns` has the transaction that handled both messages, or the two transactions that handled one
     each.
     """
-    i, j = logs.position.get((key, value)), logs.position.get((key, next_value))
+    i = logs.position.get((key, value))
+    j = logs.position.get((key, next_value))
     prefix = "int-" if len(txns) == 1 else ""
     if i is None or j is None or j == i + 1 or (j > i and f == "send" and not prefix):
         return
@@ -482,7 +484,8 @@ def _check_order_across_txns(
     """
     last_by_process: dict[Any, dict[tuple[str, str], tuple[Hashable, KafkaTxn]]] = defaultdict(dict)
     for txn in all_txns:
-        call, op = txn.call, txn.call.invoke
+        call = txn.call
+        op = txn.call.invoke
         last = last_by_process[op.process]  # The last message and txn for each `(f, key)`.
         if op.f in (*ASSIGN_OPS, "crash") and call.completion is not None and not call.is_failed:
             is_reset = op.f == "crash" or history.details.get(op.index, {}).get(
@@ -538,7 +541,8 @@ def _find_undelivered(
     """
     for key, values in unseen.items():
         for value in values:
-            send, poll = logs.writers[key, value], empty_polls.get(key)
+            send = logs.writers[key, value]
+            poll = empty_polls.get(key)
             if poll and send.call.end_time < poll.call.invoke.time:
                 text = (
                     f"no client polled {_format_message(key, value)}, which "
@@ -564,7 +568,8 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
     import networkx as nx
 
     txns = [txn for txn in logs.txns if logs.is_committed(txn)]
-    txn_ids, count = {txn: i for i, txn in enumerate(txns)}, len(txns)
+    txn_ids = {txn: i for i, txn in enumerate(txns)}
+    count = len(txns)
     returned = sorted((txn.call.end_time, i) for i, txn in enumerate(txns) if txn.call.is_ok)
     edges = {(i, count + rank) for rank, (_, i) in enumerate(returned)}
     edges |= set(pairwise(range(count, count + len(returned))))
@@ -614,7 +619,8 @@ def _worst_realtime_lag(all_txns: Sequence[KafkaTxn]) -> dict[str, Any]:
     worst: dict[str, Any] = {"time": 0, "lag": 0}
     progress: dict[Any, dict[str, int]] = defaultdict(dict)
     for txn in txns:
-        op, offsets = txn.call.invoke, progress[txn.call.invoke.process]
+        op = txn.call.invoke
+        offsets = progress[txn.call.invoke.process]
         if txn.call.is_ok and op.f in ASSIGN_OPS:
             progress[op.process] = {
                 key: offsets.get(key, -1) for key in txn.keys if op.f == "assign"

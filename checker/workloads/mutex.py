@@ -61,7 +61,8 @@ class MutexChecker(IndependentChecker):
     operations = ("acquire", "work", "release")
 
     def __init__(self, lease: Nanos | None = None, *, session_bound: bool = False) -> None:
-        self._lease, self._session_bound = lease, session_bound
+        self._lease = lease
+        self._session_bound = session_bound
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """Check that one lock never had two holders, and that its fencing tokens increased.

@@ -118,13 +118,11 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
                 )
         return CheckResult(Verdict.VALID, None, data)
     key, first = next(iter(violations.items()))
-    cause, headline = (
-        _prefix_with_key(key, first.message),
-        first.rule.headline + keys_suffix(key, len(violations)),
-    )
+    cause = _prefix_with_key(key, first.message)
+    headline = first.rule.headline + keys_suffix(key, len(violations))
     return result_from_violations(
         history,
-        [*violations.values()][:MAX_PLOTTED_VIOLATIONS],
+        list(violations.values())[:MAX_PLOTTED_VIOLATIONS],
         data,
         cause=cause,
         headline=headline,

@@ -80,10 +80,8 @@ class SetChecker(IndependentChecker):
         data |= {name: format_interval_set(items) for name, items in kinds.items()}
         if lost:
             headline = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
-            rule, add = (
-                ConsistencyRule(FindingCode.ELEMENT_LOST, "lost element", headline),
-                acked[lost[0]],
-            )
+            rule = ConsistencyRule(FindingCode.ELEMENT_LOST, "lost element", headline)
+            add = acked[lost[0]]
             return KeyResult(
                 data, replace(_explain_absent_value(rule, final_read, lost, add), lost_write=add)
             )
@@ -165,7 +163,8 @@ class SetFullChecker(IndependentChecker):
         }
         for item in attempted:
             by_outcome[item.outcome].append(item)
-        stable, lost = by_outcome["stable"], by_outcome["lost"]
+        stable = by_outcome["stable"]
+        lost = by_outcome["lost"]
         stale = [item for item in stable if item.is_missed]
         duplicates = _find_duplicates(calls)
         data: dict[str, Any] = {"attempt-count": len(attempted)}
@@ -249,11 +248,9 @@ def _track_elements(calls: Sequence[Call]) -> list[SetElementHistory]:
     reads = ok_calls(calls, "read")
     known = _first_call_by_element(sort_by_completion([*ok_calls(calls, "add"), *reads]))
     reads.sort(key=invocation_order, reverse=True)
-    present, absent, in_every_read = (
-        _first_call_by_element(reads),
-        dict[Hashable, Call](),
-        set(added),
-    )
+    present = _first_call_by_element(reads)
+    absent = dict[Hashable, Call]()
+    in_every_read = set(added)
     for read in reads:
         missing = in_every_read.difference(read_elements(read))
         absent |= dict.fromkeys(missing, read)
@@ -312,7 +309,8 @@ def _explain_missed_elements(
     The items are either all lost (gone for good) or all stale (missing for a while). The message
     uses the first item as its example. `attempted` has every element that a client tried to add.
     """
-    item, is_lost = items[0], items[0].outcome == "lost"
+    item = items[0]
+    is_lost = items[0].outcome == "lost"
     assert item.first_known is not None and item.last_absent is not None
     status = "lost" if is_lost else "missing from a read after they had been added"
     name = "lost element" if is_lost else "stale element"

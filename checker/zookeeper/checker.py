@@ -166,8 +166,10 @@ def _check_by_zxid(
     The verdict is unknown if the budget runs out before a violation is found. `number_by_cversion`
     selects another numbering of sequential znodes; see `ZnodeTreeModel`.
     """
-    log, replay = index.log, ReplayTree(number_by_cversion=number_by_cversion)
-    watches, comparison = ZooKeeperWatchChecker(index, replay), LogReplayChecker(index, replay)
+    log = index.log
+    replay = ReplayTree(number_by_cversion=number_by_cversion)
+    watches = ZooKeeperWatchChecker(index, replay)
+    comparison = LogReplayChecker(index, replay)
     violations: list[Violation] = []
     unknown_reason = None
     for found in (  # These generators run lazily, in order. The last two need the replay.
@@ -223,7 +225,8 @@ def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -
 
 def _violation_sort_key(violation: Violation) -> tuple[int, int]:
     """Return a key that sorts violations by the history line that revealed them, then by rule."""
-    line, culprit = violation.detected_at, violation.culprit
+    line = violation.detected_at
+    culprit = violation.culprit
     if line < 0 and isinstance(culprit, ZooKeeperCall):
         line = last_completion_line(culprit)
     return line, CLAUSES.index(violation.rule.clause)
@@ -315,7 +318,9 @@ def _check_real_time_order(
     syncs = [req for req in index.with_zxid if req.kind == SYNC and req.is_ok]
     last_sync = index_max_before(syncs, call_zxid)
     for req in (*index.writes, *syncs):
-        position, write, sync = call_zxid(req), last_write(req), last_sync(req)
+        position = call_zxid(req)
+        write = last_write(req)
+        sync = last_sync(req)
         if write and position < call_zxid(write):  # `_find_reused_zxids` reports equal zxids.
             yield _explain_reordering(write, req)
         elif sync and (
@@ -329,24 +334,23 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
 
     `first` returned before `later` was invoked, yet the zxids do not put `later` after `first`.
     """
-    first_at, later_at = format_zxid(first.position), format_zxid(later.position)
+    first_at = format_zxid(first.position)
+    later_at = format_zxid(later.position)
     ended = "had completed" if first.kind == SYNC else "had been acknowledged"
-    gap, relation = (
-        f"{format_duration(later.call_time - first.return_time)} before",
-        "not after" if first_at == later_at else "before",
-    )
+    gap = f"{format_duration(later.call_time - first.return_time)} before"
+    relation = "not after" if first_at == later_at else "before"
     if later.kind == SYNC:
-        rule, message = (
-            STALE_SYNC,
+        rule = STALE_SYNC
+        message = (
             f"{format_request_origin(later)} returned zxid {later_at}, though "
-            f"{format_request_origin(first)} {ended} ",
+            f"{format_request_origin(first)} {ended} "
         )
         message += f"at zxid {first_at}, {gap} the sync was called"
     else:
-        rule, message = (
-            WRITES_REORDERED,
+        rule = WRITES_REORDERED
+        message = (
             f"{format_request_origin(later)} was committed at zxid {later_at}, {relation} "
-            f"{format_request_origin(first)} ",
+            f"{format_request_origin(first)} "
         )
         message += f"at zxid {first_at}, though that request {ended} {gap} this write was called"
     edges = (
@@ -358,18 +362,14 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
 
 def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
     """Yield replies whose zxid includes a write that was invoked after the reply (Z4)."""
-    zxids, latest = (
-        [*map(call_zxid, index.writes)],
-        running_max(index.writes, lambda req: req.call_time),
-    )
+    zxids = list(map(call_zxid, index.writes))
+    latest = running_max(index.writes, lambda req: req.call_time)
     # Z1 covers the real-time order of two writes.
     for req in (req for req in index.with_zxid if req.kind != WRITE):
         i = bisect_right(zxids, call_zxid(req))
         if i and (write := latest[i - 1]).call_time > req.return_time:
-            read_at, gap = (
-                format_zxid(req.position),
-                format_duration(write.call_time - req.return_time),
-            )
+            read_at = format_zxid(req.position)
+            gap = format_duration(write.call_time - req.return_time)
             source = f"zxid {read_at}, which includes {format_request_origin(write)}"
             message = (
                 f"{format_request_origin(req)} was answered from {source}, but the reply arrived "
@@ -422,7 +422,8 @@ def _check_session_order(
             and req.is_ok
             and call_zxid(write := last_write(req)) > call_zxid(synced_write)
         ):
-            sync, synced_write = req, write
+            sync = req
+            synced_write = write
 
 
 def _operation_class(req: ZooKeeperCall) -> str:
@@ -455,7 +456,8 @@ def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
     going backwards. An equal zxid also counts if `req` is a write, because a write creates a new
     zxid. That second rule does not apply if `newest` is a sync.
     """
-    position, newest_position = call_zxid(req), call_zxid(newest)
+    position = call_zxid(req)
+    newest_position = call_zxid(newest)
     return position < newest_position or (
         position == newest_position and req.kind == WRITE and newest.kind != SYNC
     )
@@ -467,11 +469,9 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
     `write` had returned before the session called `sync`, and `req` followed that sync. The reply
     to `req` should therefore have included the write.
     """
-    read_at, write_at, gap = (
-        format_zxid(req.position),
-        format_zxid(write.position),
-        format_duration(sync.call_time - write.return_time),
-    )
+    read_at = format_zxid(req.position)
+    write_at = format_zxid(write.position)
+    gap = format_duration(sync.call_time - write.return_time)
     message = (
         f"{format_request_origin(req)} was answered from zxid {read_at}, though it followed a "
         f"sync in the same session, and {format_request_origin(write)} had been answered at the "
@@ -489,17 +489,16 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
 
     `newest` is the earlier request of the same session with the highest zxid.
     """
-    at, newest_at = format_zxid(req.position), format_zxid(newest.position)
+    at = format_zxid(req.position)
+    newest_at = format_zxid(newest.position)
     verb = "had been committed at" if newest.kind == WRITE else "had seen"
     contrast = (
         f"though {format_request_origin(newest)}, an earlier request of the same session, {verb} "
         f"zxid {newest_at}"
     )
     if req.kind == WRITE:
-        rule, message = (
-            SESSION_WRITES_REORDERED,
-            f"{format_request_origin(req)} was committed at zxid {at}, {contrast}",
-        )
+        rule = SESSION_WRITES_REORDERED
+        message = f"{format_request_origin(req)} was committed at zxid {at}, {contrast}"
     else:
         rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
         message = f"{format_request_origin(req)} was answered from zxid {at}, {contrast}"
@@ -542,7 +541,8 @@ def find_early_expirations(
             session expired or was closed.
         close_zxids: The zxid at which each session ended.
     """
-    log, with_zxid = index.log, index.with_zxid
+    log = index.log
+    with_zxid = index.with_zxid
     expired = {
         session: z
         for session, z in close_zxids.items()
@@ -559,7 +559,8 @@ def find_early_expirations(
     )
     for session, writes in group_by(applied, lambda req: req.session or "").items():
         write = max(writes, key=lambda req: req.call_time)
-        timeout_ms, reply = log.timeouts_ms.get(session), first_reply(expired[session])
+        timeout_ms = log.timeouts_ms.get(session)
+        reply = first_reply(expired[session])
         if (
             timeout_ms is None
             or reply is None

@@ -94,7 +94,9 @@ class CommittedLog:
         conflicts: Sequence[EntryConflict] = (),
         missing_reason: str | None = None,
     ) -> None:
-        self.entries, self.conflicts, self.missing_reason = entries, conflicts, missing_reason
+        self.entries = entries
+        self.conflicts = conflicts
+        self.missing_reason = missing_reason
         self.session_zxids: dict[str, int] = {}
         self.timeouts_ms: dict[str, int] = {}
         self._by_index = {entry.index: entry for entry in entries}
@@ -105,7 +107,8 @@ class CommittedLog:
                 if first.error is not None and entry.error is None:
                     self._by_request[entry.session, entry.seq] = entry
             elif entry.type == "createSession" and isinstance(entry.value, dict):
-                name, timeout = str(entry.value.get("session")), entry.value.get("timeout_ms")
+                name = str(entry.value.get("session"))
+                timeout = entry.value.get("timeout_ms")
                 self.session_zxids[name] = entry.position
                 if type(timeout) is int:
                     self.timeouts_ms[name] = timeout

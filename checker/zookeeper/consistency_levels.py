@@ -177,7 +177,8 @@ def _infer_linearizability(zk_result: CheckResult) -> CheckResult:
 
 def _check_linearizable(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> CheckResult:
     """Check the linearizability of a history that satisfies ZooKeeper's guarantee."""
-    history, log = index.history, index.log
+    history = index.history
+    log = index.log
     if index.foreign_ops:
         message = (
             "the history does not record the ZooKeeper requests made by these operations: "

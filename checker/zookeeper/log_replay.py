@@ -103,12 +103,11 @@ class LogReplayChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        self._with_zxid, self._log, self._write_by_zxid = (
-            index.with_zxid,
-            index.log,
-            index.write_by_zxid,
-        )
-        self._tree, self._uncertain = tree, UncertainPaths(index, tree)
+        self._with_zxid = index.with_zxid
+        self._log = index.log
+        self._write_by_zxid = index.write_by_zxid
+        self._tree = tree
+        self._uncertain = UncertainPaths(index, tree)
         self.close_zxids: dict[str, int] = {}
         self.compared_count = 0
         self._multis: dict[int, CommittedEntry] = {}  # By zxid, including rejected ones.
@@ -162,7 +161,8 @@ class LogReplayChecker:
 
     def _replay_update(self, entry: CommittedEntry) -> Iterator[Violation]:
         """Apply a log entry to the znode tree, and yield any violations in the reply to it."""
-        req, paths = self._find_request(entry), update_paths(entry.type, entry.value)
+        req = self._find_request(entry)
+        paths = update_paths(entry.type, entry.value)
         self._uncertain.advance_to(entry.index)
         if entry.type == "multi":
             self._multis[entry.position] = entry
@@ -191,7 +191,8 @@ class LogReplayChecker:
             req, reply_diff.diff_update(req, entry.type, entry.value, outcome)
         )
         if req.f == entry.type == "create" and req.is_ok and outcome.code is None:
-            actual, expected = created_path(req.result), outcome.result[0]
+            actual = created_path(req.result)
+            expected = outcome.result[0]
             if actual and actual != expected and is_valid_path(actual):  # Adopt the actual path.
                 self._tree.force_create(actual, self._tree.znodes[expected])
                 self._tree.remove_subtree(expected)
@@ -202,7 +203,8 @@ class LogReplayChecker:
 
         The tree must have been replayed up to the read's zxid.
         """
-        position, path = call_zxid(req), req.path
+        position = call_zxid(req)
+        path = req.path
         if position & ZXID_INDEX_MASK and self._log.is_superseded(position):
             if position not in self._uncommitted:
                 self._uncommitted.add(position)
@@ -235,10 +237,8 @@ class LogReplayChecker:
         )
         message = _format_after_session_end(f"{subject} was applied at", entry.position, close_zxid)
         culprit = req or self._last_by_session.get(entry.session or "")
-        line, notes = (
-            last_completion_line(culprit) if culprit else 0,
-            self._log.format_entries(close_zxid, entry.position),
-        )
+        line = last_completion_line(culprit) if culprit else 0
+        notes = self._log.format_entries(close_zxid, entry.position)
         return Violation(REQUEST_AFTER_SESSION_END, message, culprit, detected_at=line, notes=notes)
 
     # Explaining differences.
@@ -263,24 +263,29 @@ class LogReplayChecker:
 
     def _explain_difference(self, req: ZooKeeperCall, difference: ReplyDifference) -> Violation:
         """Build the violation for a wrong reply, under the most specific rule that explains it."""
-        position, touched = call_zxid(req), self._tree.last_modified
+        position = call_zxid(req)
+        touched = self._tree.last_modified
         changed = [touched[path][0] for path in difference.paths if path in touched]
         cited = {z for z in changed if self._log.entry_at(z)}
-        rule, reason, causes = REPLY_DIFFERS, "", [*changed, *difference.zxids]
+        rule = REPLY_DIFFERS
+        reason = ""
+        causes = [*changed, *difference.zxids]
         if difference.kind == reply_diff.SEQUENCE_NUMBER:
-            rule, causes, created = SEQUENCE_NUMBER_WRONG, [], created_path(req.result)
+            rule = SEQUENCE_NUMBER_WRONG
+            causes = []
+            created = created_path(req.result)
             if created in touched and (created_at := touched[created][0]) < position:
-                rule, causes = SEQUENCE_NUMBER_REUSED, [created_at]
+                rule = SEQUENCE_NUMBER_REUSED
+                causes = [created_at]
                 reason = f": {created} had already been created at zxid {format_zxid(created_at)}"
         elif path := self._find_outlived_ephemeral(difference):
-            rule, causes = (
-                EPHEMERAL_OUTLIVED_SESSION,
-                [*difference.zxids[:1]] if req.path == path else [],
-            )
+            rule = EPHEMERAL_OUTLIVED_SESSION
+            causes = list(difference.zxids[:1]) if req.path == path else []
             ended = format_zxid(touched[path][0])
             reason = f": {path} was ephemeral, and its session had ended at zxid {ended}"
         elif multi := self._find_partial_multi(req, difference):
-            rule, cited = MULTI_NOT_ATOMIC, {multi.position}
+            rule = MULTI_NOT_ATOMIC
+            cited = {multi.position}
             causes = [multi.position] if self._find_request(multi) else []
             status = "must be atomic" if multi.error is None else "had been rejected"
             reason = (
@@ -330,7 +335,8 @@ class LogReplayChecker:
         Every change of a transaction carries the transaction's zxid. A znode's Stat therefore
         reveals whether any of the changes took effect.
         """
-        position, reported = call_zxid(req), difference.zxids
+        position = call_zxid(req)
+        reported = difference.zxids
         for z in reported:
             entry = self._multis.get(z) or (self._log.entry_at(z) if z > position else None)
             if entry and entry.type == "multi" and (entry.error is not None or z > position):
@@ -361,7 +367,8 @@ def _make_cause_edge(cause: ZooKeeperCall, req: ZooKeeperCall) -> DependencyEdge
 
     The reply to `req` contradicts that write. The edge's label compares the zxids of the two calls.
     """
-    cause_at, position = format_zxid(cause.position), format_zxid(req.position)
+    cause_at = format_zxid(cause.position)
+    position = format_zxid(req.position)
     if call_zxid(cause) > call_zxid(req):
         return make_edge(cause, req, "wr", f"{cause_at} is after {position}")
     return make_edge(
@@ -387,11 +394,9 @@ class UncertainPaths:
         self.znodes: set[str] = set()
         self.parents: set[str] = set()
         self.all_uncertain = False
-        self._has_foreign_ops, self._log, self._tree = (
-            bool(history_index.foreign_ops),
-            history_index.log,
-            tree,
-        )
+        self._has_foreign_ops = bool(history_index.foreign_ops)
+        self._log = history_index.log
+        self._tree = tree
         self._last_gap = 0  # The last index so far that no log covers.
         self._in_gap = False  # Whether the replay is at that index.
 
@@ -417,7 +422,8 @@ class UncertainPaths:
         Call this before checking the entry or the reads at that index.
         """
         gap = self._log.last_gap(index)
-        was_in_gap, self._in_gap = self._in_gap, gap == index
+        was_in_gap = self._in_gap
+        self._in_gap = gap == index
         if gap <= self._last_gap:
             return
         self._last_gap, self.all_uncertain = gap, self._has_foreign_ops
@@ -498,7 +504,8 @@ class UncertainPaths:
         assumed to have possibly ended.
         """
         for type_, value in list_sub_ops(*req.update):
-            path, parent = value[0], split_path(value[0])[0]
+            path = value[0]
+            parent = split_path(value[0])[0]
             if type_ != "check" and not (type_ == "create" and "s" in create_flags(value)):
                 self.znodes.add(path)
                 self._still_mutable.add(path)

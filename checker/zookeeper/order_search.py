@@ -126,7 +126,8 @@ def _search_order(
     best: OrderConfig = (0,) * len(chains.chains), chains.initial
     if not chains.next_required(best[0]):
         return []
-    visited, stack = {best}, [_iter_successors(chains, *best)]
+    visited = {best}
+    stack = [_iter_successors(chains, *best)]
     while stack:
         config = next(stack[-1], None)
         if config is None:
@@ -234,7 +235,8 @@ def _find_first_violation(
             key=lambda req: (req not in front, req.invoke_line),
         )
     except _OrderSearchLimitError:
-        culprit, front = stuck[0], stuck
+        culprit = stuck[0]
+        front = stuck
     earlier = [
         req
         for req in requests

@@ -28,7 +28,10 @@ from weaklink.harness.history.values import values_equal
 
 # Kinds of difference: a malformed reply, a znode's data, anything that depends on its children, and
 # the number of a sequential znode.
-MALFORMED, DATA, CHILDREN, SEQUENCE_NUMBER = "form", "data", "children", "number"
+MALFORMED = "form"
+DATA = "data"
+CHILDREN = "children"
+SEQUENCE_NUMBER = "number"
 
 ZXID_FIELDS = ("czxid", "mzxid", "pzxid")
 CHILD_STAT_FIELDS = ("pzxid", "cversion", "numChildren")
@@ -54,7 +57,8 @@ class ReplyDifference(Struct, frozen=True):
 
 def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[ReplyDifference]:
     """Yield the differences between the reply to a read of `path` and the znode tree model."""
-    znode, result = tree.znodes.get(path), req.result
+    znode = tree.znodes.get(path)
+    result = req.result
     if req.f in ("read", "cas"):
         if req.observed_value is not UNSET:
             yield from _diff_data(path, req.observed_value, znode and znode.data)
@@ -202,7 +206,8 @@ def _diff_children(
         message = f"saw children {formatting.format_value(actual)}, which is not a sorted list"
         yield ReplyDifference(message, [path], kind=CHILDREN)
     elif differing := sorted(set(actual) ^ set(expected)):
-        first, paths = differing[0], [path, *(child_path(path, name) for name in differing)]
+        first = differing[0]
+        paths = [path, *(child_path(path, name) for name in differing)]
         saw, was = ("saw", "was not") if first in actual else ("did not see", "was")
         message = f"{saw} child {first}, though that child {was} present"
         yield ReplyDifference(

@@ -146,7 +146,8 @@ def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) ->
 
     `completion_line` is -1 if the request never completed.
     """
-    op, completion = ops[invoke_line], ops[completion_line] if completion_line >= 0 else None
+    op = ops[invoke_line]
+    completion = ops[completion_line] if completion_line >= 0 else None
     code = node = session = seq = position = None
     return_time = FOREVER
     kind = READ if op.f in READ_OPS else SYNC if op.f == "sync" else WRITE

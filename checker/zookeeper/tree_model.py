@@ -20,9 +20,13 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 ANY_VERSION = -1
-CREATED, DELETED, CHANGED, CHILD = "created", "deleted", "changed", "child"
+CREATED = "created"
+DELETED = "deleted"
+CHANGED = "changed"
+CHILD = "child"
 # The changes that trigger a data watch and a child watch.
-DATA_EVENTS, CHILD_EVENTS = ((CREATED, CHANGED, DELETED), (CHILD, DELETED))
+DATA_EVENTS = (CREATED, CHANGED, DELETED)
+CHILD_EVENTS = (CHILD, DELETED)
 
 
 class ModelZnode(Struct, frozen=True, gc=False, cache_hash=True):
@@ -131,7 +135,9 @@ class ZnodeTreeModel:
             session: The requesting session, which owns any ephemeral znode that is created.
             time: The entry's timestamp, for ctime and mtime, or None if it is unknown.
         """
-        self._zxid, self._session, self._time = zxid, session, time
+        self._zxid = zxid
+        self._session = session
+        self._time = time
         self.last_changes = []
         results: list[Any] = []
         try:
@@ -245,7 +251,8 @@ class ZnodeTreeModel:
 
     def _link(self, path: str, znode: ModelZnode) -> None:
         """Insert a znode into the tree and its indexes, without updating its parent's Stat."""
-        self.znodes[path], self._children[path] = znode, []
+        self.znodes[path] = znode
+        self._children[path] = []
         if znode.owner is not None:
             self.ephemerals.setdefault(znode.owner, set()).add(path)
         parent_path, name = split_path(path)
@@ -267,7 +274,8 @@ class PathChangeLog:
     """The changes to one path, as `(zxid, kind)` pairs in zxid order."""
 
     def __init__(self, changes: Sequence[tuple[int, str]]) -> None:
-        self._zxids, self._kinds = [z for z, _ in changes], [kind for _, kind in changes]
+        self._zxids = [z for z, _ in changes]
+        self._kinds = [kind for _, kind in changes]
 
     def kinds_between(self, after: int, through: int) -> list[str]:
         """Return the event types, such as "created", of the changes at zxids `(after, through]`."""

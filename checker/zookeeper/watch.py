@@ -132,14 +132,16 @@ class ZooKeeperWatchChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        self.index, self.tree = index, tree
+        self.index = index
+        self.tree = tree
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
         self.moves: dict[str, list[int]] = defaultdict(list)  # Indexes in `history.ops`.
         self.session_zxids: dict[str, int] = {}
         for line, op in enumerate(index.history.ops):
             if op.process != WATCH or op.session is UNSET:
                 continue
-            session, has_zxid = str(op.session), type(op.position) is int
+            session = str(op.session)
+            has_zxid = type(op.position) is int
             if op.f == "session" and op.value == "moved":
                 self.moves[session].append(line)
             elif op.f == "session" and op.value == "opened" and has_zxid:
@@ -149,7 +151,8 @@ class ZooKeeperWatchChecker:
                 self.events[session].append(
                     DeliveredWatchEvent(line, type_, path, op.position, op.node or None)
                 )
-        self.event_count, self.expected_count = sum(map(len, self.events.values())), 0
+        self.event_count = sum(map(len, self.events.values()))
+        self.expected_count = 0
         # By session, the reads that set a watch.
         self.registered: dict[str, list[ZooKeeperCall]] = defaultdict(list)
         self.maybe_registered: set[tuple[str | None, str | None]] = set()  # `(session, path)`
@@ -184,8 +187,11 @@ class _SessionWatchChecker:
     def __init__(
         self, watches: ZooKeeperWatchChecker, name: str, replies: list[ZooKeeperCall]
     ) -> None:
-        self._parent, self._name, self._events = watches, name, watches.events[name]
-        self._log, self._tree = watches.index.log, watches.tree
+        self._parent = watches
+        self._name = name
+        self._events = watches.events[name]
+        self._log = watches.index.log
+        self._tree = watches.tree
         self._registered = group_by(sorted(watches.registered[name], key=call_zxid), _watch_target)
         self._replies = sorted(replies, key=lambda req: req.completion_line)
         self._reply_lines = [req.completion_line for req in self._replies]
@@ -216,7 +222,8 @@ class _SessionWatchChecker:
     def find_missing_events(self) -> Iterator[Violation]:
         """Yield a violation for each watch that should have fired but did not."""
         for target, watches in sorted(self._registered.items()):
-            changes, last = self._tree.changes_for(*target), None
+            changes = self._tree.changes_for(*target)
+            last = None
             for watch in watches:
                 change = changes.first_after(call_zxid(watch))
                 if change is None or change == last or not self._log.has_prefix_through(change[0]):
@@ -242,7 +249,8 @@ class _SessionWatchChecker:
 
     def _check_event_happened(self, event: DeliveredWatchEvent) -> Violation | None:
         """Return a violation if the event reports a change that did not happen at its zxid."""
-        position, path = event.position, event.path
+        position = event.position
+        path = event.path
         data, children = (
             self._tree.changes_for(path, kinds) for kinds in (DATA_EVENTS, CHILD_EVENTS)
         )
@@ -402,7 +410,8 @@ class _SessionWatchChecker:
         `culprit` is the request to highlight in the report, if any. The violation also cites the
         write that triggered the event, if the history contains that write.
         """
-        position, by_zxid = event.position, self._parent.index.write_by_zxid
+        position = event.position
+        by_zxid = self._parent.index.write_by_zxid
         related = [by_zxid[position]] if position in by_zxid else []
         edges = [
             make_edge(req, culprit, "event", f"{event.type} at zxid {format_zxid(position)}")
@@ -423,7 +432,8 @@ class _SessionWatchChecker:
         line: int,
     ) -> Violation:
         """Report that `reply` showed the change at zxid `position` before `watch` fired."""
-        related, edges = [watch], [make_edge(watch, reply, "session", "set a watch before this")]
+        related = [watch]
+        edges = [make_edge(watch, reply, "session", "set a watch before this")]
         if change := self._parent.index.write_by_zxid.get(position):
             related.append(change)
             edges = [

@@ -94,12 +94,12 @@ class ZooKeeperHistoryIndex:
     """
 
     def __init__(self, history: History) -> None:
-        self.history, self.requests, self.log = (
-            history,
-            parse_requests(history),
-            merge_node_logs(history.node_states),
+        self.history = history
+        self.requests = parse_requests(history)
+        self.log = merge_node_logs(history.node_states)
+        others = sorted(
+            set(history.invocation_indices) - {req.invoke_line for req in self.requests}
         )
-        others = sorted({*history.invocation_indices} - {req.invoke_line for req in self.requests})
         names = dict.fromkeys(history.ops[line].f for line in others)
         self.foreign_ops = [f for f in names if f not in ADMIN_OPS]
         self.with_zxid = [req for req in self.requests if req.position is not None]
@@ -154,7 +154,8 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
     Examples are an acknowledged write that is missing from the log, and a rejected write that the
     log shows as applied.
     """
-    log, writes = index.log, [req for req in index.requests if req.kind == WRITE]
+    log = index.log
+    writes = [req for req in index.requests if req.kind == WRITE]
     for req in writes:
         if (
             req.is_ok

@@ -119,7 +119,8 @@ def _parse_rounds(history: History) -> list[BarrierRound]:
     for call in sorted(
         filter_calls(history.calls, "enter", "compute", "leave"), key=invocation_order
     ):
-        op, (round_no, _) = call.invoke, _round_and_participant(call)
+        op = call.invoke
+        (round_no, _) = _round_and_participant(call)
         if op.f == "enter":
             current = rounds.setdefault(
                 (value_key(op.key), round_no), BarrierRound(op.key, round_no)
@@ -218,7 +219,8 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
     participant's entry time is unknown and is not compared.
     """
     for member in round_.members:
-        enter, start_zxid = member.enter, member.start_zxid or 0
+        enter = member.enter
+        start_zxid = member.start_zxid or 0
         message = (
             f"{format_process(enter)} began round {round_.number} at zxid "
             f"{format_zxid(start_zxid)}, though"
@@ -242,10 +244,10 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
         elif last and _entry_zxid(last) > start_zxid:
             entered_at = format_zxid(_entry_zxid(last))
             message += f" {format_process(last)} entered that round only at zxid {entered_at}"
-            late, edges = (
-                [last],
-                [make_edge(enter, last, "zxid", f"{format_zxid(start_zxid)}, then {entered_at}")],
-            )
+            late = [last]
+            edges = [
+                make_edge(enter, last, "zxid", f"{format_zxid(start_zxid)}, then {entered_at}")
+            ]
         else:
             continue
         edges += [make_edge(call, enter, "barrier", "must enter first") for call in late]
@@ -255,7 +257,8 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
 def _find_early_exits(round_: BarrierRound) -> Iterator[Violation]:
     """Yield a violation for each member that left a round before all had finished (B2)."""
     for member in round_.members:
-        leave, others = member.leave, (other for other in round_.members if other is not member)
+        leave = member.leave
+        others = (other for other in round_.members if other is not member)
         if leave and leave.is_ok and (other := _find_unfinished_member(others, call_zxid(leave))):
             message = (
                 f"{format_process(member.enter)} left round {round_.number} "
@@ -407,10 +410,8 @@ class BarrierProgressChecker:
         headline = (
             f"the barrier was stuck for {format_duration(longest)}, though there was no fault"
         )
-        rule, fields = (
-            ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline),
-            {"duration_ns": longest},
-        )
+        rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
+        fields = {"duration_ns": longest}
         return result_from_violations(
             history, [Violation(rule, explanation, call, others, fields=fields)], data
         )

@@ -167,11 +167,14 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
     """
     for value in read.result:
         if as_int(value) is None or (call := writes.get(value)) is None:
-            related, reason = [], "which no client tried to write"
+            related = []
+            reason = "which no client tried to write"
         elif call.is_failed:
-            related, reason = [call], f"which {format_process(call)} had failed to write"
+            related = [call]
+            reason = f"which {format_process(call)} had failed to write"
         elif call.invoke.time > read.end_time:
-            related, reason = [call], f"which {format_process(call)} wrote only later"
+            related = [call]
+            reason = f"which {format_process(call)} wrote only later"
         else:
             continue
         message = (
@@ -210,7 +213,8 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
     """
     seen = list(read.result)
     numbers = sorted(set(seen))[-MAX_SHOWN_CONFIGS:]
-    newest_write, newest = writes[numbers[-1]], numbers[-1]
+    newest_write = writes[numbers[-1]]
+    newest = numbers[-1]
     parts = " and ".join(f"{seen.count(n)} from configuration {n}" for n in numbers)
     message = (
         f"{format_process(read)} read {seen} of key {read.invoke.key}: its {len(seen)} parts "
@@ -255,7 +259,8 @@ def _explain_stale_read(
     configuration number to the call that wrote it. `reason` ends the message, and says why `read`
     had to see the newer configuration.
     """
-    old, new = _config_number(read), _config_number(earlier)
+    old = _config_number(read)
+    new = _config_number(earlier)
     message = (
         f"{format_process(read)} read configuration {old} of key {read.invoke.key}, though {reason}"
     )
@@ -280,7 +285,8 @@ def _check_zxid_order(
     for read in filter(call_zxid, consistent_reads):
         i = bisect_right(ready, call_zxid(read), key=call_zxid)
         if i and _config_number(new := ready[i - 1]) > _config_number(read):
-            at, since = format_zxid(read.position), format_zxid(new.position)
+            at = format_zxid(read.position)
+            since = format_zxid(new.position)
             reason = (
                 f"the read was at zxid {at} and configuration {_config_number(new)} had been "
                 f"ready since zxid {since}"

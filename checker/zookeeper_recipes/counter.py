@@ -165,7 +165,8 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
         ):
             highest = call
         elif not _is_duplicate(call, highest):
-            old, new = _counter_value(highest), _counter_value(call)
+            old = _counter_value(highest)
+            new = _counter_value(call)
             message = (
                 f"{_format_action(call)} {format_at_zxid(call)}, though {format_process(highest)} "
                 f"had {_action_verb(highest)} {old} "
@@ -189,7 +190,8 @@ def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
     for call in observed:
         highest = highest_before(call)
         if highest and not _may_follow(call, highest) and not _is_duplicate(call, highest):
-            old, new = _counter_value(highest), _counter_value(call)
+            old = _counter_value(highest)
+            new = _counter_value(call)
             message = (
                 f"{_format_action(call)}, though {format_process(highest)} had "
                 f"{_action_verb(highest)} {old} before that call began"

@@ -155,7 +155,8 @@ class CounterRetryChecker:
         """Check that n concurrent increments needed between 2 n and n^2 + n requests in total."""
         increments = filter_calls(history.calls, "increment")
         counts = [as_int(call.result) or 0 for call in ok_calls(history.calls, "requests")]
-        n, requests = len(increments), sum(counts)
+        n = len(increments)
+        requests = sum(counts)
         data: dict[str, Any] = {"n": n, "requests": requests, "refused": requests // 2 - n}
         data |= {"min": 2 * n, "max": max_request_count(n)}
         ok_count = sum(call.is_ok for call in increments)

@@ -100,7 +100,10 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
     with_zxid = [term for term in terms if term.acquire.position is not None]
     with_zxid.sort(key=lambda term: (call_zxid(term.acquire), -term.token))
     for new, old in find_regressions(with_zxid, lambda term: term.token):
-        a, b, high, low = new.acquire, old.acquire, format_zxid(new.token), format_zxid(old.token)
+        a = new.acquire
+        b = old.acquire
+        high = format_zxid(new.token)
+        low = format_zxid(old.token)
         message = (
             f"{format_process(b)} was elected {format_at_zxid(b)} with token {low}, although "
             f"{format_process(a)} had been elected at zxid {format_zxid(a.position)} with the "
@@ -116,7 +119,8 @@ def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
     This is rule L2. `terms` has one item for each period of leadership.
     """
     for term in terms:
-        owner, token = term.acquire.last_op.session, format_zxid(term.token)
+        owner = term.acquire.last_op.session
+        token = format_zxid(term.token)
         for call in term.writes:
             if not call.is_ok or owner in (UNSET, None) or call.last_op.session in (UNSET, owner):
                 continue

@@ -177,7 +177,8 @@ def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -
     acquired: list[LockTenure] = []
     holding: dict[tuple[Any, Any], LockTenure] = {}
     for call in sorted(history.calls, key=invocation_order):
-        op, completion = call.invoke, call.completion
+        op = call.invoke
+        completion = call.completion
         holder = (op.process, value_key(op.key))
         if op.f == vocab.acquire_op and call.is_ok:
             holding[holder] = LockTenure(vocab, call)
@@ -254,7 +255,8 @@ def _count_overlaps(tenures: TenureSequence) -> int:
     The comparison is in real time. A holder uses the lock until the holder invokes its release or
     crashes. `tenures` are the periods during which one lock was held.
     """
-    count, latest_end = 0, -1
+    count = 0
+    latest_end = -1
     for tenure in tenures:
         count += tenure.acquire.end_time < latest_end
         end = tenure.release.invoke.time if tenure.release else tenure.end_time
@@ -321,7 +323,8 @@ def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
     """Yield a violation for each acquire of a lock that got an already used fencing token (T1)."""
     first: dict[int, Call] = {}
     for tenure in tenures:
-        b, token = tenure.acquire, format_zxid(tenure.token)
+        b = tenure.acquire
+        token = format_zxid(tenure.token)
         if (a := first.setdefault(tenure.token, b)) is not b:
             message = (
                 f"{format_process(a)} and {format_process(b)} were both given the fencing token "
@@ -341,7 +344,8 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
     highest_before = index_max_before(acquires, _fencing_token)
     for b in acquires:
         if (a := highest_before(b)) and _fencing_token(a) > _fencing_token(b):
-            old, new = format_zxid(_fencing_token(b)), format_zxid(_fencing_token(a))
+            old = format_zxid(_fencing_token(b))
+            new = format_zxid(_fencing_token(a))
             message = (
                 f"{format_process(b)} was given the fencing token {old}, though "
                 f"{format_process(a)} had been given the higher token {new} before that call began"
@@ -366,7 +370,9 @@ def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
 
 def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
     """Build the violation for an acquire that succeeded before the `earlier` holder released."""
-    vocab, first_acquire, release = earlier.vocab, earlier.acquire, earlier.release
+    vocab = earlier.vocab
+    first_acquire = earlier.acquire
+    release = earlier.release
     if release is None or (earlier.release_zxid or 0) <= call_zxid(acquire):
         message = (
             f"{format_process(first_acquire)} and {format_process(acquire)} both "
@@ -400,7 +406,10 @@ def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
     with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
     with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), tenure.token))
     for new, old in find_regressions(with_zxid, lambda tenure: tenure.token):
-        a, b, high, low = new.acquire, old.acquire, format_zxid(new.token), format_zxid(old.token)
+        a = new.acquire
+        b = old.acquire
+        high = format_zxid(new.token)
+        low = format_zxid(old.token)
         message = (
             f"{format_process(a)} held the lock {format_at_zxid(a)} with token {high}, though the "
             f"znode of {format_process(b)}, with the older token {low}, still existed "
@@ -438,7 +447,9 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
     `old` is the writer's period of holding the lock, and `new` is the period of a later holder.
     `earlier` is the later holder's acquire or write, which took effect before `write`.
     """
-    vocab, old_token, new_token = old.vocab, format_zxid(old.token), format_zxid(new.token)
+    vocab = old.vocab
+    old_token = format_zxid(old.token)
+    new_token = format_zxid(new.token)
     if earlier is new.acquire:
         evidence = (
             f"{format_process(earlier)} had {vocab.held_short_phrase} with token {new_token} "
@@ -509,7 +520,8 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
     The lock protects several znodes that must all have the same value. `read` is the call that
     found different values in them, and `acquire` is the call by which the reader took the lock.
     """
-    values, token = read.result, format_zxid(result_int_field(acquire, "token"))
+    values = read.result
+    token = format_zxid(result_int_field(acquire, "token"))
     writes = filter_calls(history.calls, "write")
     writers = [
         c
@@ -558,7 +570,8 @@ class LockProgressChecker:
         allow_orphans: bool = False,
         vocab: RecipeVocabulary = LOCK_VOCABULARY,
     ) -> None:
-        self._vocab, self._allow_orphans = vocab, allow_orphans
+        self._vocab = vocab
+        self._allow_orphans = allow_orphans
         self._limit, self._session_timeout, self._grace_period = map(
             parse_duration, (limit, session_timeout, grace_period)
         )
@@ -589,10 +602,8 @@ class LockProgressChecker:
             f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no "
             "fault"
         )
-        rule, fields = (
-            ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline),
-            {"duration_ns": end - start},
-        )
+        rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
+        fields = {"duration_ns": end - start}
         return result_from_violations(
             history, [Violation(rule, message, call, fields=fields)], data
         )

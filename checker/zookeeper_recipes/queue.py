@@ -83,10 +83,8 @@ class QueueRecipeChecker:
         calls = filter_calls(history.calls, "put", "take")
         violations: list[Violation] = []
         for queue_calls in group_by_key(calls):
-            puts, takes = (
-                _ok_calls_by_zxid(queue_calls, "put"),
-                _ok_calls_by_zxid(queue_calls, "take"),
-            )
+            puts = _ok_calls_by_zxid(queue_calls, "put")
+            takes = _ok_calls_by_zxid(queue_calls, "take")
             violations += [
                 *_find_duplicate_takes(takes),
                 *_find_unexpected_items(takes, queue_calls),
@@ -339,10 +337,8 @@ def _explain_skipped_item(put: Call, take: Call) -> Violation:
     The item was still in the queue, but `take` returned a later item or found the queue empty.
     """
     if _is_empty_take(take):
-        action, order_edge = (
-            "found the queue empty",
-            make_edge(put, take, "rt", "then the queue was empty"),
-        )
+        action = "found the queue empty"
+        order_edge = make_edge(put, take, "rt", "then the queue was empty")
     else:
         action = f"took the higher-numbered item {_item_number(take)}"
         order_edge = make_edge(

@@ -60,7 +60,8 @@ def adapt_docstring(text: str) -> str:
 def find_returned_types() -> list[type]:
     """Return the unexported classes that the public API returns, directly or indirectly."""
     exported = [getattr(weaklink, name) for name in weaklink.__all__]
-    pending, found = list(exported), []
+    pending = list(exported)
+    found = []
     while pending:
         for function in find_public_functions(pending.pop()).values():
             for cls in _find_classes_in_return_type(function):
@@ -95,12 +96,15 @@ def _find_classes_in_return_type(function: Any) -> Iterator[type]:
 def _format_directive(module: str, name: str) -> str:
     value = getattr(import_module(module), name)
     if inspect.isclass(value):
-        kind, options = "class", ["members"]
+        kind = "class"
+        options = ["members"]
         options += ["show-inheritance"] if value.__bases__ != (object,) else []
         options += ["undoc-members"] if issubclass(value, Enum) else []
     elif inspect.isfunction(value):
-        kind, options = "function", []
+        kind = "function"
+        options = []
     else:
-        kind, options = "data", [] if isinstance(value, int) else ["no-value"]
+        kind = "data"
+        options = [] if isinstance(value, int) else ["no-value"]
     lines = [f".. auto{kind}:: {module}.{name}", *(f"   :{option}:" for option in options)]
     return "\n".join(["```{eval-rst}", *lines, "```"])

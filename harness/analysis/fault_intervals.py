@@ -148,7 +148,8 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     description = str(report.get("description") or "") or " ".join(nodes)
     if report.keys().isdisjoint(FaultReport.__struct_fields__):  # A history from another tool.
         description = describe_imported_value(value)
-    evidence, remaining = report.get("evidence"), report.get("remaining")
+    evidence = report.get("evidence")
+    remaining = report.get("remaining")
     request = invocation.value if isinstance(invocation.value, dict) else {}
     is_step = invocation.f == "start-step"
     delays = (
@@ -371,7 +372,7 @@ def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) ->
         if fault.f in NODE_STATUS_BY_FAULT
     ]
     # Later entries win, so a node that is both down and partitioned counts as down.
-    affected.sort(key=lambda fault_nodes: [*NODE_STATUS_BY_FAULT].index(fault_nodes[0].f))
+    affected.sort(key=lambda fault_nodes: list(NODE_STATUS_BY_FAULT).index(fault_nodes[0].f))
     losses: list[QuorumLoss] = []
     for start, end in pairwise(sorted({time for f, _ in affected for time in (f.start, f.end)})):
         unavailable = {
@@ -507,7 +508,8 @@ def _make_epoch_interval(
     holders = (
         ", ".join(f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles) or "no leader"
     )
-    name, number = f"{prefix}epoch {epoch}", f"{prefix}{epoch}"
+    name = f"{prefix}epoch {epoch}"
+    number = f"{prefix}{epoch}"
     short_labels = (f"{number}: {roles.get('leader', holders)}", number)
     interval = FaultInterval(EPOCH_KIND, str(group), f"{name}: {holders}", since, end, True)
     return replace(interval, detail=holders, epoch=name, short_labels=short_labels)

@@ -42,7 +42,8 @@ def find_node_outages(calls: Sequence[Call]) -> Iterator[NodeOutage]:
     nodes_by_name = defaultdict[str, set[str]](set)
     for call in filter(was_served, calls):
         nodes_by_name[call.invoke.f].add(call.served_by)
-    unserved, started = defaultdict[str, list[Call]](list), set[str]()
+    unserved = defaultdict[str, list[Call]](list)
+    started = set[str]()
     for call in calls:
         if was_served(call):
             if streak := unserved.pop(call.served_by, None):
@@ -66,10 +67,10 @@ class FaultWindows:
 
     def __init__(self, history: History, recovery_time: Nanos | None) -> None:
         grace = DEFAULT_RECOVERY_TIME if recovery_time is None else recovery_time
-        self._faults = [*find_disturbed_periods(history)]
+        self._faults = list(find_disturbed_periods(history))
         self._windows = [(start, end + grace) for start, end in self._faults]
         if recovery_time is None and self._faults:
-            outages = [*find_node_outages(history.calls)]
+            outages = list(find_node_outages(history.calls))
             self._windows = [(start, _extend(start, end, outages)) for start, end in self._windows]
 
     def overlaps(self, start: Nanos, end: Nanos) -> bool:

@@ -45,7 +45,8 @@ def count_operations(
 
     by_name = {name: OperationCounts() for name in sorted({c.invoke.f for c in history.calls})}
     for call in history.calls:
-        counts, completion = by_name[call.invoke.f], call.completion
+        counts = by_name[call.invoke.f]
+        completion = call.completion
         end = history.end_time if completion is None else completion.time
         counts.attempted_during_faults += overlaps_fault(call.invoke.time, end)
         if call.is_ok:

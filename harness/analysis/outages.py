@@ -140,7 +140,8 @@ def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tu
         trackers[op.f].record(op)
 
     end = _history_end(history)
-    name, longest = "", Outage(0, 0)
+    name = ""
+    longest = Outage(0, 0)
     for f, tracker in trackers.items():
         for outage in tracker.finish(end):
             start = max(outage.start, started)

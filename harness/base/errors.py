@@ -85,7 +85,8 @@ class ErrorInfo:
 
     def __str__(self) -> str:
         """Return the message, followed by the end of the log and the hint."""
-        text, fields = self.message, self.fields
+        text = self.message
+        fields = self.fields
         if "log_tail" in fields:
             text += f"; last lines of {fields.get('log_path', 'its log')}: {fields['log_tail']}"
         return f"{text}\n{fields['hint']}" if fields.get("hint") else text
@@ -244,7 +245,8 @@ def describe_exception(error: BaseException) -> ErrorInfo:
     """
     if isinstance(error, WeaklinkError):
         return error.info
-    name, location = type(error).__name__, format_user_code_location(error)
+    name = type(error).__name__
+    location = format_user_code_location(error)
     first_line = truncate_middle("".join(str(error).splitlines()[:1]))
     fields = ErrorFields(exception=stable_exception_name(error), output=first_line)
     for frame, _ in walk_tb(error.__traceback__):
@@ -281,7 +283,8 @@ def find_user_code_location(error: BaseException) -> SourceLocation | None:
     library_prefixes = (sysconfig.get_path("stdlib"), "<")
     location = None
     for frame, line in walk_tb(error.__traceback__):
-        frame_globals, file = frame.f_globals, frame.f_code.co_filename
+        frame_globals = frame.f_globals
+        file = frame.f_code.co_filename
         # The frames of compiled modules, such as uvloop, have relative file names.
         is_installed = "site-packages" in f"{file} {frame_globals.get('__file__')}"
         is_internal = is_internal_name(

@@ -7,7 +7,9 @@ ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted findings of searches, next to
 UNFINISHED_SUFFIX = ".unfinished"  # In results/sessions/, marks a command that has not finished.
 
 # The subdirectories of a node's directory that hold its disk.
-WORK_DIR, SYNCED_DIR, DATA_DIR = "work", "safe", "data"
+WORK_DIR = "work"
+SYNCED_DIR = "safe"
+DATA_DIR = "data"
 DISK_DIRECTORIES = (WORK_DIR, SYNCED_DIR, DATA_DIR)
 
 TRUST_DIRECTORY = "trusted.certs"  # Has the certificate of a run's authority, and no key.

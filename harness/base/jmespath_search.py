@@ -86,7 +86,8 @@ def search(path: str, document: Any) -> Any:
             `document`. This distinguishes a misspelled key from an empty result.
         ValueError: If the expression is invalid, or a function gets an argument of the wrong type.
     """
-    tree, interpreter = _parse(path), _RecordingInterpreter()
+    tree = _parse(path)
+    interpreter = _RecordingInterpreter()
     try:
         result = interpreter.visit(tree, document)
     except TypeError as error:
@@ -142,7 +143,8 @@ def _required_nodes(node: Node, *, is_condition: bool = False) -> Iterator[Node]
     null]`. It is also allowed where `||` or `not_null` provides a default. `is_condition` says
     whether `node` is inside such a test.
     """
-    kind, children = node["type"], [it for it in node["children"] if isinstance(it, dict)]
+    kind = node["type"]
+    children = [it for it in node["children"] if isinstance(it, dict)]
     if is_condition and kind in ("field", "subexpression"):
         return
     if kind == "comparator" and any(it.get("value", "") is None for it in children):

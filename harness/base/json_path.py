@@ -29,7 +29,9 @@ class PathNotFoundError(LookupError):
     def __init__(self, path: str, document: Any, reason: str = "") -> None:
         sample = truncate_middle(json.dumps(document, ensure_ascii=False, default=str), 200)
         super().__init__(f"{path!r} selects nothing from {sample}{reason and f': {reason}'}")
-        self.path, self.document, self.reason = path, document, reason
+        self.path = path
+        self.document = document
+        self.reason = reason
 
 
 def parse_body(text: str, content_type: str = "") -> tuple[Any, bool]:

@@ -30,7 +30,9 @@ def protect_doubled_braces(template: str) -> str:
     """
     if "{{" not in template:
         return template
-    parts, opened, closing = list(template), list[int](), dict[int, int]()
+    parts = list(template)
+    opened = list[int]()
+    closing = dict[int, int]()
     for index, char in enumerate(template):
         if char == "{":
             opened.append(index)
@@ -38,7 +40,9 @@ def protect_doubled_braces(template: str) -> str:
             closing[opened.pop()] = index
     for start, end in sorted(closing.items()):
         if parts[start] == "{" and closing.get(start + 1) == end - 1:
-            parts[start], parts[start + 1], parts[end] = "", _GUARDED_BRACE, ""
+            parts[start] = ""
+            parts[start + 1] = _GUARDED_BRACE
+            parts[end] = ""
     return "".join(parts)
 
 

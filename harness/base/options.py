@@ -384,7 +384,8 @@ def _convert_all(items: Iterable[tuple[str | int, OptionShape, object]]) -> list
     Raises:
         OptionErrors: With the errors of all invalid values, each under its key.
     """
-    converted, errors = [], list[OptionError]()
+    converted = []
+    errors = list[OptionError]()
     for key, shape, value in items:
         try:
             converted.append(shape.convert(value))
@@ -556,7 +557,8 @@ class ConstrainedShape(OptionShape):
 
     def _convert(self, data: Any) -> Any:
         """Convert `data` to the underlying type, then check its bounds, length and pattern."""
-        value, meta = self.inner.convert(data), self.meta
+        value = self.inner.convert(data)
+        meta = self.meta
         if value is None:
             return None
         if bound := self._violated_bound(value):
@@ -726,7 +728,8 @@ class StructShape(OptionShape):
 
     def similarity(self, data: Mapping[str, Any]) -> tuple[int, ...]:
         """Return a sort key for how closely `data` resembles this struct. Higher is closer."""
-        fields, wrong_tags = self.fields, self.match_tags(data).count(False)
+        fields = self.fields
+        wrong_tags = self.match_tags(data).count(False)
         is_given = [key in data for key, option in fields.items() if option.is_required]
         known = sum(key in fields for key in data)
         return sum(is_given) - wrong_tags, known, -wrong_tags, -is_given.count(False)
@@ -738,8 +741,10 @@ class StructShape(OptionShape):
             The converted values of the valid fields by attribute name, and the errors for invalid,
                 unknown and missing keys.
         """
-        fields, extra = self.fields, self.extra_keys_field
-        values, errors = dict[str, Any](), list[OptionError]()
+        fields = self.fields
+        extra = self.extra_keys_field
+        values = dict[str, Any]()
+        errors = list[OptionError]()
         for key, value in data.items():
             if key in fields:
                 if value is None and fields[key].is_optional_mapping:
@@ -929,7 +934,8 @@ def compile_shape(annotation: Any) -> OptionShape:
     Raises:
         TypeError: If options cannot have that type.
     """
-    origin, args = get_origin(annotation), get_args(annotation)
+    origin = get_origin(annotation)
+    args = get_args(annotation)
     if origin is Annotated:
         return _annotated_shape(args[0], args[1:])
     if origin in (Union, UnionType):
@@ -981,9 +987,12 @@ def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionFi
             None; and the name of the field that records the order of the keys, or "".
     """
     hints = get_type_hints(cls, include_extras=True)
-    names, defaults = cls.__struct_fields__, cls.__struct_defaults__
+    names = cls.__struct_fields__
+    defaults = cls.__struct_defaults__
     defaults = (NODEFAULT,) * (len(names) - len(defaults)) + defaults
-    fields, extra, key_order = {}, None, ""
+    fields = {}
+    extra = None
+    key_order = ""
     for name, key, default in zip(names, cls.__struct_encode_fields__, defaults, strict=True):
         if type(default).__name__ == "Factory":  # How msgspec stores a mutable default.
             default = default.factory()

@@ -21,7 +21,8 @@ class _OwnClientContext(ssl.SSLContext):
 def get_client_context() -> ssl.SSLContext:
     """Return the context of Weaklink's clients, which do not verify the certificates of nodes."""
     context = _OwnClientContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     ssl.SSLContext.set_alpn_protocols(context, ["http/1.1", OWN_CLIENT_PROTOCOL])
     return context
 

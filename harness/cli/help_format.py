@@ -106,10 +106,12 @@ class CommandWithProgram(CommandWithExamples):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the command line in the way that its first argument calls for."""
-        ctx.allow_interspersed_args, ctx.ignore_unknown_options = False, True
-        words = self.make_parser(ctx).parse_args([*args])[0].get(self.arguments[0].name)
+        ctx.allow_interspersed_args = False
+        ctx.ignore_unknown_options = True
+        words = self.make_parser(ctx).parse_args(list(args))[0].get(self.arguments[0].name)
         if isinstance(words, tuple) and words and words[0].endswith(YAML_SUFFIXES):
-            ctx.allow_interspersed_args, ctx.ignore_unknown_options = True, False
+            ctx.allow_interspersed_args = True
+            ctx.ignore_unknown_options = False
         return super().parse_args(ctx, args)
 
 

@@ -45,7 +45,8 @@ CHECKING_COMMANDS = (
 
 def run_app(command: click.Command, program_name: str, arguments: Sequence[str] | None) -> int:
     """Run a Click command, and convert any exception to a message and an exit code."""
-    old_handlers, log_level = _install_signal_handlers(), LOGGER.level
+    old_handlers = _install_signal_handlers()
+    log_level = LOGGER.level
     try:
         return _invoke_command(command, program_name, arguments)
     finally:

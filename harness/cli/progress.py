@@ -84,7 +84,8 @@ def show_run_progress(
     `out` defaults to standard error. Use the display as a context manager, and pass its `update`
     method as the run's status callback.
     """
-    out, label = out or _default_stream(), sanitize_line(label)
+    out = out or _default_stream()
+    label = sanitize_line(label)
     total = plan.time_limit
     return RunProgressBar(label, total) if out.isatty() else RunProgressLines(label, total, out)
 
@@ -157,7 +158,8 @@ def show_count_progress(
     `out` defaults to standard error. Use the display as a context manager, and call its `update`
     method as items complete.
     """
-    out, label = out or _default_stream(), sanitize_line(label)
+    out = out or _default_stream()
+    label = sanitize_line(label)
     return CountProgressBar(label, unit) if out.isatty() else CountProgressLines(label, unit, out)
 
 
@@ -165,7 +167,9 @@ class CountProgressLines:
     """A count of completed items as one plain line every few seconds."""
 
     def __init__(self, label: str, unit: str, out: TextIO) -> None:
-        self._label, self._unit, self._out = label, unit, out
+        self._label = label
+        self._unit = unit
+        self._out = out
         self._last_write = time.monotonic()
 
     def __enter__(self) -> CountProgressLines:
@@ -190,7 +194,8 @@ class CountProgressBar:
     """A count of completed items as a bar. It is not shown for a single item or for quick work."""
 
     def __init__(self, label: str, unit: str) -> None:
-        self._label, self._unit = label, unit
+        self._label = label
+        self._unit = unit
         self._start_time = time.monotonic()
         self._display: Any = None
         self._task: Any = None

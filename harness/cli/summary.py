@@ -243,7 +243,8 @@ def _format_statement(check: CheckOutcome) -> list[str]:
 
     The list is empty if the check result has no such statement.
     """
-    statement, strongest = check.data.get("statement"), str(check.data.get("strongest", ""))
+    statement = check.data.get("statement")
+    strongest = str(check.data.get("strongest", ""))
     if not statement:
         return []
     if strongest in _MODELS_IN_STATEMENT or strongest in statement:

@@ -208,7 +208,8 @@ class RecipeClient:
 
     def _deliver_paused_inputs(self, now: Nanos) -> Iterator[Effect]:
         """Pass the wrapped client the messages and timers buffered during a `PauseClient` step."""
-        inputs, self._paused_inputs = self._paused_inputs, None
+        inputs = self._paused_inputs
+        self._paused_inputs = None
         for source, item in inputs or ():
             if source is None:
                 yield from self._intercept_effects(self.inner.on_timer(item, now), now)

@@ -132,7 +132,8 @@ class CoroutineClient:
         coroutine: Any = self._run(op, now)
         if not isinstance(coroutine, GeneratorType):  # A plain function that never waits.
             return self._complete(coroutine, [])
-        self._op, self._coroutine = op, coroutine
+        self._op = op
+        self._coroutine = coroutine
         self._deadline = now + self._timeout
         return self._resume(None, now)
 
@@ -182,10 +183,12 @@ class CoroutineClient:
         except StopIteration as stop:
             return self._complete(stop.value, [*effects, CancelTimer(COROUTINE_TIMER)])
         if isinstance(step, SendAndWait):
-            self._pending_request, delay = step.message, step.timeout
+            self._pending_request = step.message
+            delay = step.timeout
             effects.append(Send(step.to, step.message))
         elif isinstance(step, Sleep):
-            self._pending_request, delay = None, step.delay
+            self._pending_request = None
+            delay = step.delay
         else:
             raise self._usage_error(f"yielded {step!r}", "SendAndWait, Sleep, Send or ReportState")
         if not isinstance(delay, int):

@@ -27,7 +27,8 @@ def find_error_condition(
     There is nothing to ask if `request` classifies such responses, if one of `paths` or a capture
     selects the error, or if a read returns a record that merely has a field such as `error`.
     """
-    body, status = response.body, response.status
+    body = response.body
+    status = response.status
     conditions = (*request.ok_if, *request.fail_if, *request.unknown_if)
     is_classified = request.handles_status(status) or any(
         it.applies_to(status) for it in conditions

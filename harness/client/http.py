@@ -54,7 +54,8 @@ from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, ok
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
-NO_CONTENT, SEE_OTHER = 204, 303
+NO_CONTENT = 204
+SEE_OTHER = 303
 MAX_REDIRECTS = 3
 # Operations that had no effect if the response means "not found".
 _WRITE_OPERATIONS = frozenset(("write", "cas", "add", "enqueue", "transfer"))
@@ -115,11 +116,9 @@ class HttpClientFactory:
         self.requests = {
             f: spec if isinstance(spec, list) else [spec] for f, spec in requests.items()
         }
-        self.headers, self.follow_redirects, self.resolve_node = (
-            headers or {},
-            follow_redirects,
-            resolve_node,
-        )
+        self.headers = headers or {}
+        self.follow_redirects = follow_redirects
+        self.resolve_node = resolve_node
 
     async def open(self, node: NodeAddress) -> ExternalClient:
         """Return a client that has a separate connection to `node`."""
@@ -139,13 +138,15 @@ class HttpTemplateClient:
     """A client that sends templated HTTP requests to one node."""
 
     def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
-        self._factory, self._node = factory, node
+        self._factory = factory
+        self._node = node
         self._http = NodeHttpConnection(node, headers=factory.headers)
         self._session = HttpSession()
 
     async def invoke(self, op: Op) -> Op:
         """Send the operation's requests in order, without retries. The last gives the result."""
-        placeholders, requests = op_placeholders(op), self._factory.requests[op.f]
+        placeholders = op_placeholders(op)
+        requests = self._factory.requests[op.f]
         last = requests[-1]
 
         async def send(index: int) -> HttpReply:
@@ -212,7 +213,8 @@ class HttpTemplateClient:
             IndeterminateError: If the status leaves the outcome unknown.
             OSError: If the connection was lost.
         """
-        node, request = self._node, render_request(template, placeholders)
+        node = self._node
+        request = render_request(template, placeholders)
         path = request["url"]
         if template.node:
             node = self._factory.resolve_node(template.node) or node

@@ -40,7 +40,8 @@ class QueryError(InfrastructureError):
 
     def __init__(self, message: str, failure: QueryFailure, status: int = 0) -> None:
         super().__init__(message, code=ErrorCode.INVALID_RESPONSE)
-        self.failure, self.status = failure, status
+        self.failure = failure
+        self.status = status
 
     @classmethod
     def from_status(cls, message: str, status: int) -> QueryError:
@@ -129,7 +130,8 @@ class _PageCounter:
 
     def __init__(self, options: NextPage, path: str) -> None:
         self.parameter = options.page_parameter or options.offset_parameter
-        self._counts_pages, self._path = bool(options.page_parameter), path
+        self._counts_pages = bool(options.page_parameter)
+        self._path = path
         self._pages: list[list[Any]] = []
 
     def _list_elements(self, page: ServiceResponse) -> list[Any]:
@@ -146,7 +148,8 @@ class _PageCounter:
 
     def is_past_end(self, page: ServiceResponse) -> bool:
         """Return whether a page is empty or repeats the previous one, as some servers do."""
-        elements, previous = self._list_elements(page), self._pages[-1]
+        elements = self._list_elements(page)
+        previous = self._pages[-1]
         return not elements or elements[: len(previous)] == previous
 
 

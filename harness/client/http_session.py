@@ -17,7 +17,8 @@ from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.requests import HttpRequest
 from weaklink.harness.client.response import ServiceResponse
 
-UNAUTHORIZED, FORBIDDEN = 401, 403
+UNAUTHORIZED = 401
+FORBIDDEN = 403
 # Is called with each request as the plan has it, just before the current task sends it.
 TEMPLATE_OBSERVER = ContextVar[Callable[[HttpRequest], None]]("template_observer")
 
@@ -66,7 +67,8 @@ class HttpSession:
         self, placeholders: Mapping[str, Any], requests: Collection[HttpRequest]
     ) -> None:
         """Record the values and the paths of a login that consisted of `requests`."""
-        self.placeholders, self.has_login = placeholders, True
+        self.placeholders = placeholders
+        self.has_login = True
         self.is_rejected = self.is_used = False
         self.login_paths = {urlsplit(it.post).path.rstrip("/") for it in requests if it.post}
         self._login_pages = {urlsplit(it.get).path.rstrip("/") for it in requests if it.get}
@@ -101,7 +103,8 @@ class HttpSession:
                 cookie.name: unquote((cookie.value or "").strip('"')) for cookie in self._jar
             }
         body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
-        status, headers = response.status_code, response.headers
+        status = response.status_code
+        headers = response.headers
         parsed = ServiceResponse(body, is_text, status, headers, cookies=self._cookie_values)
         self.is_rejected |= self._shows_rejection(template, parsed, find_redirect_path(response))
         return response, parsed

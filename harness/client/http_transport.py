@@ -46,7 +46,8 @@ class NodeHttpConnection:
     def __init__(
         self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
-        self._base_url, self._timeout_s = node.http_url, timeout_s
+        self._base_url = node.http_url
+        self._timeout_s = timeout_s
         self._scheme = urlsplit(self._base_url).scheme
         self._advertised_address = node.advertised_address
         self._headers = httpx.Headers(DEFAULT_HEADERS)
@@ -163,7 +164,8 @@ class _HttpStream:
     @property
     def is_closed(self) -> bool:
         """Whether the connection was closed by either end, or never opened."""
-        reader, writer = self._reader, self._writer
+        reader = self._reader
+        writer = self._writer
         return reader is None or writer is None or reader.at_eof() or writer.is_closing()
 
     async def open(self, request: httpx.Request, host: str, port: int) -> None:

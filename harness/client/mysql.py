@@ -42,7 +42,8 @@ class MySqlSession:
     """A connection to MariaDB, MySQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
-        self.node, self._connection = node.name, connection
+        self.node = node.name
+        self._connection = connection
         self.rows_affected: int | None = None
         self.columns: Sequence[SqlColumn] = ()
 

@@ -347,7 +347,7 @@ def _parse_operation(
 
 def _name_expected_values(path: OptionPath, expect: Any, expressions: dict[str, str]) -> Any:
     """Apply `_name_placeholders` to an `expect`, or raise OptionError if it generates a value."""
-    sent = {*expressions}
+    sent = set(expressions)
     named = _name_placeholders(expect, expressions, (), {})
     for name, expression in expressions.items():
         if name not in sent and not is_field_reference(expression):

@@ -106,8 +106,10 @@ class ClassifyingClientFactory:
     """Wraps a factory so that its clients return fail or info completions instead of raising."""
 
     def __init__(self, inner: ClientFactory) -> None:
-        self.supports, self.read_operations = inner.supports, inner.read_operations
-        self._inner, self._written_strings = inner, WrittenStrings()
+        self.supports = inner.supports
+        self.read_operations = inner.read_operations
+        self._inner = inner
+        self._written_strings = WrittenStrings()
 
     async def open(self, node: NodeAddress) -> ExternalClient:
         """Return a new client for `node`."""
@@ -131,11 +133,9 @@ class ClassifyingClient:
         read_operations: frozenset[str],
         written_strings: WrittenStrings | None = None,
     ) -> None:
-        self._client, self._read_operations, self._written_strings = (
-            client,
-            read_operations,
-            written_strings,
-        )
+        self._client = client
+        self._read_operations = read_operations
+        self._written_strings = written_strings
         self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:

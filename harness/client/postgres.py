@@ -64,7 +64,8 @@ class PostgresSession:
     """A connection to PostgreSQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
-        self.node, self._connection = node.name, connection
+        self.node = node.name
+        self._connection = connection
         self._prepared: dict[str, Any] = {}
         self.rows_affected: int | None = None
         self.columns: Sequence[SqlColumn] = ()

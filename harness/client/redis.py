@@ -60,11 +60,9 @@ class RedisClientFactory:
     ) -> None:
         self.supports = frozenset(commands)
         self.read_operations = self.supports & READ_OPERATIONS
-        self.commands, self.follow_redirects, self.resolve_node = (
-            commands,
-            follow_redirects,
-            resolve_node,
-        )
+        self.commands = commands
+        self.follow_redirects = follow_redirects
+        self.resolve_node = resolve_node
         self.password = password
 
     async def open(self, node: NodeAddress) -> ExternalClient:
@@ -76,7 +74,8 @@ class RedisTemplateClient:
     """A client that sends templated Redis commands to one node, one at a time."""
 
     def __init__(self, factory: RedisClientFactory, node: NodeAddress) -> None:
-        self._factory, self._node = factory, node
+        self._factory = factory
+        self._node = node
         self._connections: dict[NodeId, _RespConnection] = {}
 
     async def invoke(self, op: Op) -> Op:
@@ -162,7 +161,8 @@ class _RespConnection:
     """A connection that uses RESP2, the Redis serialization protocol."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
 
     @property
     def is_stale(self) -> bool:
@@ -184,7 +184,8 @@ class _RespConnection:
         An error reply is returned as a DefiniteFailureError, not raised.
         """
         line = await self._reader.readuntil(b"\r\n")
-        type_byte, payload = line[:1], line[1:-2]
+        type_byte = line[:1]
+        payload = line[1:-2]
         if type_byte == b"-":
             return DefiniteFailureError("refused", payload.decode(errors="replace"))
         if type_byte == b"$":

@@ -143,7 +143,8 @@ def classify_http_response(
         template: What the plan declares about the responses to this request.
         login_paths: The paths to which the client sent its login.
     """
-    status, is_read = raw.status_code, raw.request.method in SAFE_METHODS
+    status = raw.status_code
+    is_read = raw.request.method in SAFE_METHODS
     if INJECTED_RESPONSE_HEADER in raw.headers:  # Declarations describe only the server.
         detail = f"a fault responded with status {status}"
         outcome = RequestOutcome(FAIL, "unavailable", detail, is_served=False)
@@ -189,7 +190,8 @@ def _classify_login_redirect(
     It is indeterminate, because a request that succeeds may lead there too, such as a change of
     password.
     """
-    target, source = find_redirect_path(raw), raw.url.path
+    target = find_redirect_path(raw)
+    source = raw.url.path
     if not target or target.rstrip("/") == source.rstrip("/"):
         return None
     location = json.dumps(raw.headers["location"].partition("?")[0])

@@ -161,7 +161,7 @@ class HttpRequest(Options):
         if bodies := [key for key in BODY_KEYS if getattr(self, key) is not UNSET]:
             message = f"a request with `{bodies[0]}` cannot have another body"
             yield from self.reject_keys(bodies[1:], message)
-        if both := {*self.ok_on} & {*self.fail_on}:
+        if both := set(self.ok_on) & set(self.fail_on):
             yield OptionError(("ok_on",), f"{min(both)} is also in `fail_on`", OptionCode.CONFLICT)
 
     def reject_keys(

@@ -153,7 +153,8 @@ def capture_fields(
     request: HttpRequest, response: ServiceResponse, placeholders: Mapping[str, Any]
 ) -> tuple[dict[str, Any], CaptureProblem | None]:
     """Return the fields that a request captures from its response, and the first that it lacks."""
-    fields, problem = dict[str, Any](), None
+    fields = dict[str, Any]()
+    problem = None
     for name, template in request.capture.items():
         path = render_text(template, placeholders)
         try:

@@ -84,7 +84,8 @@ class ServiceConnection:
     """Sends one request template to its target, and stays connected until it is closed."""
 
     def __init__(self, request: ServiceRequest, target: RequestTarget) -> None:
-        self.request, self.target = request, target
+        self.request = request
+        self.target = target
         self._http: NodeHttpConnection | None = None
         self._sql: SqlClient | None = None
         self._redis: RedisTemplateClient | None = None
@@ -118,7 +119,8 @@ class ServiceConnection:
         `attempt_s` is the time limit of each attempt.
         """
         self._http = self._http or NodeHttpConnection(self.target.node, attempt_s)
-        deadline, retried = time.monotonic() + period / SECOND, list[RequestOutcome]()
+        deadline = time.monotonic() + period / SECOND
+        retried = list[RequestOutcome]()
         while True:
             outcome, response = await self.send(placeholders, session)
             if not should_retry(outcome, deadline - time.monotonic()):
@@ -140,7 +142,8 @@ class ServiceConnection:
         return outcome, response
 
     async def _send_sql(self, placeholders: Mapping[str, Any]) -> ClassifiedResponse:
-        request, node = self.request, self.target.node
+        request = self.request
+        node = self.target.node
         if self._sql is None:
             executor = SqlRequestExecutor(request, self.target.url, node, {})
             self._sql = SqlClient(
@@ -177,7 +180,8 @@ class ServiceConnection:
                 op_type, ERROR_REPLY if is_served else code, message, is_served
             )
             return _apply_to_error(self.request, outcome), None
-        outcome, response = RequestOutcome(), ServiceResponse(body, is_text=True)
+        outcome = RequestOutcome()
+        response = ServiceResponse(body, is_text=True)
         condition = f"{{equals: {json.dumps(body)}}}"
         if had_no_effect(command, body):
             outcome = RequestOutcome(FAIL, "refused", condition=condition)
@@ -193,9 +197,11 @@ class ServiceConnection:
         except FileNotFoundError as error:
             detail = f"cannot find {error.filename}"
             return RequestOutcome(FAIL, "unavailable", detail, is_served=False), None
-        outcome, response = RequestOutcome(), parse_output(result)
+        outcome = RequestOutcome()
+        response = parse_output(result)
         if result.exit_status:  # The command may have done part of its work.
-            detail, condition = str(result.to_error()), f"{{status: {result.exit_status}}}"
+            detail = str(result.to_error())
+            condition = f"{{status: {result.exit_status}}}"
             outcome = RequestOutcome(INFO, "failed", detail, is_served=False, condition=condition)
         return apply_declarations(self.request, response, outcome), response
 

@@ -169,7 +169,8 @@ class RequestSender:
         attempt_timeout_s: float | None = None,
     ) -> None:
         self._attempt_timeout_s = attempt_timeout_s
-        self._resolve_target, self._placeholders = resolve_target, placeholders
+        self._resolve_target = resolve_target
+        self._placeholders = placeholders
         # The connections, by operation name and position of the request.
         self._connections: dict[tuple[str, int], ServiceConnection] = {}
 
@@ -189,10 +190,14 @@ class RequestSender:
         `check` evaluates the `expect` of each request.
         """
         connections = [self._get_connection(op.f, *item) for item in enumerate(requests)]
-        fields, outcomes, checks = dict(op.value), list[RequestOutcome](), 0
-        reuses_login, session.is_used = session.has_login and session.is_used, True
+        fields = dict(op.value)
+        outcomes = list[RequestOutcome]()
+        checks = 0
+        reuses_login = session.has_login and session.is_used
+        session.is_used = True
         for connection in connections:
-            request, is_last = connection.request, connection is connections[-1]
+            request = connection.request
+            is_last = connection is connections[-1]
             placeholders = {**self._placeholders, **session.placeholders, **fields}
             (outcome, response), retried = await self._send(connection, placeholders, session)
             outcomes += [replace(it, type=OK) for it in retried]  # Keep their errors.

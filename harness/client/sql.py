@@ -109,7 +109,8 @@ class SqlStatement(Struct, frozen=True):
             parameters.append(match[0] if match[1] is None else match[1].replace("''", "'"))
             return "%s"
 
-        pieces, end = [], 0
+        pieces = []
+        end = 0
         for match in QUOTED_OR_PLACEHOLDER.finditer(text):
             pieces += [text[end : match.start()].replace("%", "%%"), parameterize(match)]
             end = match.end()
@@ -208,8 +209,10 @@ class SqlClientFactory:
         options: SqlClientOptions,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
     ) -> None:
-        self._url, self._setup = options.url, options.setup
-        self.node, self._resolve_node = options.node, resolve_node
+        self._url = options.url
+        self._setup = options.setup
+        self.node = options.node
+        self._resolve_node = resolve_node
         self.library, self._connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
         self.supports = frozenset(options.statements)
         self.read_operations = self.supports & READ_OPERATIONS
@@ -273,7 +276,8 @@ class SqlClientFactory:
             SqlPreconditionError: If a statement found no row to change, or the result means that
                 the operation was rejected.
         """
-        placeholders, rows = op_placeholders(op), None
+        placeholders = op_placeholders(op)
+        rows = None
         for statement in self._statements[op.f]:
             fetched = await statement.execute(session, placeholders)
             rows = fetched if session.rows_affected is None else rows
@@ -320,8 +324,11 @@ class SqlRequestExecutor:
     def __init__(
         self, request: ServiceRequest, url: str, node: NodeAddress, placeholders: Mapping[str, Any]
     ) -> None:
-        self._request, self._url, self._node = request, url, node
-        self._placeholders, self._statements = placeholders, parse_transaction(request.sql)
+        self._request = request
+        self._url = url
+        self._node = node
+        self._placeholders = placeholders
+        self._statements = parse_transaction(request.sql)
 
     async def connect(self) -> SqlSession:
         """Open a session. Raise SqlStatementError on failure."""
@@ -379,7 +386,8 @@ class SqlRequestExecutor:
             SqlPreconditionError: If the operation is rejected.
         """
         rows: list[list[Any]] | None = None
-        objects, first_row = list[dict[str, Any]](), dict[str, Any]()
+        objects = list[dict[str, Any]]()
+        first_row = dict[str, Any]()
         for number, statement in enumerate(self._statements, 1):
             fetched = await statement.execute(session, placeholders)
             is_unchanged = _changed_no_row(statement, session, fetched)

@@ -130,7 +130,8 @@ class SqlPreconditionError(Exception):
 
     def __init__(self, error: Any, **op_fields: Any) -> None:
         super().__init__(error)
-        self.error, self.op_fields = error, op_fields
+        self.error = error
+        self.op_fields = op_fields
 
 
 class SqlOpExecutor(Protocol):
@@ -174,7 +175,9 @@ class SqlClient:
         replaces_stale_session: bool = False,
     ) -> None:
         self._replaces_stale_session = replaces_stale_session
-        self._node, self._executor, self._connect = node, executor, connect
+        self._node = node
+        self._executor = executor
+        self._connect = connect
         self._session: SqlSession | None = None
         self._is_committing = False
         self._lock = asyncio.Lock()  # An operation that timed out may still be using the session.
@@ -236,6 +239,7 @@ class SqlClient:
 
     async def close(self) -> None:
         """Close the connection. The next operation opens a new one."""
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         if session is not None:
             session.close()

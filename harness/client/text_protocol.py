@@ -63,7 +63,8 @@ class TextRequest(Options):
         ends_with_newline = self.send.endswith("\n")
         text = self.send if ends_with_newline else "\r\n".join((*LINE_BREAK.split(self.send), ""))
         lines = re.split("(?<=\n)", text)[:-1]
-        with_defaults, rendered = {"size": 0, "value": "", **placeholders}, ""
+        with_defaults = {"size": 0, "value": "", **placeholders}
+        rendered = ""
         for line, next_line in zip(lines, [*lines[1:], "{value}"], strict=True):
             data = "{value}" if "{value}" in line else next_line.rstrip("\r\n")
             rendered += render_text(
@@ -114,7 +115,8 @@ class TextProtocolClient:
     """A client that sends templated text requests to one node, one at a time."""
 
     def __init__(self, factory: TextClientFactory, node: NodeAddress) -> None:
-        self._factory, self._node = factory, node
+        self._factory = factory
+        self._node = node
         self._writer: asyncio.StreamWriter | None = None
 
     async def invoke(self, op: Op) -> Op:
@@ -129,7 +131,8 @@ class TextProtocolClient:
                 self._reader, self._writer = await asyncio.open_connection(*address)
             except OSError as error:
                 raise DefiniteFailureError("unavailable", format_client_error(error)) from error
-        placeholders, captured = op_placeholders(op), dict[str, str]()
+        placeholders = op_placeholders(op)
+        captured = dict[str, str]()
         fully_read = False
         try:
             for request in self._factory.requests[op.f]:

@@ -84,7 +84,9 @@ class Cluster(FaultInjector):
         """Start the system, and wait until all its nodes are ready."""
         __tracebackhide__ = True
         super().__init__()
-        self._plan, self._system, self._has_disk_faults = plan, system, disk_faults
+        self._plan = plan
+        self._system = system
+        self._has_disk_faults = disk_faults
         self.nodes = tuple(all_node_ids(system))
         self.services = {
             name: nodes for name, nodes in system.services.items() if name != DEFAULT_SERVICE
@@ -92,7 +94,8 @@ class Cluster(FaultInjector):
         self.is_closed = False
         self._clients = [CLIENTS]  # And the names that `url` has been given.
         self._redact = SecretRedactor(plan).redact
-        self._lock, self._call_ids = threading.Lock(), count(START_CALL_ID + 1)
+        self._lock = threading.Lock()
+        self._call_ids = count(START_CALL_ID + 1)
         self._saved_logs: dict[NodeId, str] = {}  # Set when the cluster is closed.
         self._server_error: WeaklinkError | None = None
         with ExitStack() as cleanup:
@@ -125,7 +128,7 @@ class Cluster(FaultInjector):
         if client != CLIENTS or isinstance(self._system, SupportsClientProtocol):
             return self._make_connection_string(name, client)
         if not name:
-            listening = [node for node in self._urls if not self._is_stub(node)] or [*self._urls]
+            listening = [node for node in self._urls if not self._is_stub(node)] or list(self._urls)
             services = [key for key, nodes in self.services.items() if nodes[0] in listening]
             if len(services) > 1:
                 raise UserError(f"url() needs the name of a service: {', '.join(services)}")
@@ -266,7 +269,8 @@ class Cluster(FaultInjector):
         __tracebackhide__ = True
         from weaklink.nemesis.connection_reset import build_reset_action
 
-        description, tag = describe_call("reset", sides), next(self._tags)
+        description = describe_call("reset", sides)
+        tag = next(self._tags)
         links = self._links_between(description, sides)
         if isinstance(self._system, SupportsClientProtocol):
             number = self._call("reset_connections", links)
@@ -303,7 +307,8 @@ class Cluster(FaultInjector):
         from weaklink.nemesis.http_requests import HttpFaultOptions, build_request_action
 
         arguments = [*sides, *(f"{name}={value}" for name, value in options.items())]
-        description, tag = describe_call("http_fault", arguments), next(self._tags)
+        description = describe_call("http_fault", arguments)
+        tag = next(self._tags)
         if unknown := sorted(options.keys() - HTTP_FAULT_OPTIONS):
             hint = suggest_spelling(unknown[0], HTTP_FAULT_OPTIONS)
             raise FaultError(f"{description}: unknown option {unknown[0]!r}; {hint}")
@@ -384,7 +389,8 @@ class Cluster(FaultInjector):
         return STEP_NOT_REACHED_HINT
 
     def _find_step_problem(self, fault: StepFault) -> str:
-        step, names = fault.step, [*(self._system.services or self.nodes)]
+        step = fault.step
+        names = list(self._system.services or self.nodes)
         for name, special in ((step.sender, CLIENTS), (step.receiver, DISK)):
             if name not in (*names, special):
                 return f"unknown service {name!r}; {suggest_spelling(name, [*names, special])}"

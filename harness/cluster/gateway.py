@@ -52,7 +52,8 @@ class Gateway:
         """Reserve a port for each port of each node. Connections are refused until it is up."""
         ensure_open_file_limit(OPEN_FILES_PER_PORT * sum(map(len, port_names.values())))
         self.loop = asyncio.new_event_loop()
-        self._to_session, self._to_test = to_session, to_test
+        self._to_session = to_session
+        self._to_test = to_test
         self._targets: dict[PortPlaceholder, tuple[NodeId, str]] = {}
         self._listeners: dict[PortPlaceholder, socket.socket] = {}
         self._ends: dict[int, TunnelEnd] = {}

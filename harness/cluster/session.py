@@ -299,7 +299,7 @@ class ClusterSession(BaseClusterSession):
                 self._unready.discard(action.node)
                 self._send(NodeAvailability(action.node, is_up=False))
         if not self._has_faults():
-            await self._await_ready([*self._unready])
+            await self._await_ready(list(self._unready))
         return results
 
     async def _restart(self, nodes: Collection[NodeId]) -> None:

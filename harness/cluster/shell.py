@@ -150,7 +150,8 @@ def _target_from_plan(
     )
     if len(plans) != 1:
         raise UserError(f"{path}: a shell needs exactly one plan, but found {len(plans)}")
-    built, plan = plans[0], plans[0].plan
+    built = plans[0]
+    plan = plans[0].plan
     return _ShellTarget(
         plan.name,
         built.spec,

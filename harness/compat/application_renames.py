@@ -170,7 +170,8 @@ def _drop_unused_times(query: PlanNode) -> str | None:
 
     Returns a deprecation warning, or None if nothing was removed.
     """
-    occurs, expect = query.child("occurs"), query.child("expect")
+    occurs = query.child("occurs")
+    expect = query.child("expect")
     if occurs is None or (occurs.path or ())[-1:] != ("times",):
         return None
     if expect is not None and expect.child("contains_each"):
@@ -181,10 +182,8 @@ def _drop_unused_times(query: PlanNode) -> str | None:
 
 def _wrap(node: PlanNode, key: str) -> None:
     """Replace the node's value with the mapping `{key: value}`, in place."""
-    node.value, node.source_text = (
-        {key: PlanNode(node.value, node.location, node.source_text, node.path)},
-        "",
-    )
+    node.value = {key: PlanNode(node.value, node.location, node.source_text, node.path)}
+    node.source_text = ""
 
 
 def _make_query_rules(query: str) -> Iterator[RenameRule]:

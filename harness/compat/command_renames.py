@@ -62,7 +62,8 @@ def translate_arguments(root: Any, arguments: Sequence[str]) -> tuple[list[str],
     """
     from weaklink.harness.base.errors import UserError  # Too slow to import for `main`.
 
-    command, remaining = root, iter(arguments)
+    command = root
+    remaining = iter(arguments)
     translated: list[str] = []
     replacements: dict[str, str] = {}
     for argument in remaining:

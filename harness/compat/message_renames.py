@@ -122,7 +122,8 @@ def _rename_type(names: Mapping[str, str], prefix: str, node: PlanNode) -> str |
 
 def _make_rules(system: str) -> Iterator[RenameRule]:
     """Yield the rules that update a system's old message names in triggers and service times."""
-    messages, records = RENAMED_MESSAGES[system], RENAMED_RECORDS[system]
+    messages = RENAMED_MESSAGES[system]
+    records = RENAMED_RECORDS[system]
     tags = messages | (_CRAQ_ENSEMBLE_KINDS if system == "craq" else {})
     kinds = {old: new.lower() for old, new in tags.items()}
     for path in ("service_times", "service_times.send"):

@@ -195,7 +195,7 @@ class PlanRenamer:
         For example, the scope FAULT yields each fault. `system` is the name of the plan's system.
         """
         root = self._root
-        services = [*_select(root, "system.services.*")] if system == SERVICES else []
+        services = list(_select(root, "system.services.*")) if system == SERVICES else []
         if scope is RenameScope.PLAN:
             yield _RenameTarget(system, root)
         elif scope is RenameScope.SERVICE:
@@ -262,7 +262,8 @@ class PlanRenamer:
                 del parent.value[key]
                 subject = "this option" if rule.value is None else f"`{rule.value}`"
                 self._fail(node, f"{subject} was removed; {rule.hint}", OptionCode.REMOVED_OPTION)
-        settings, prefix = self._root.child("overrides"), component.setting_prefix
+        settings = self._root.child("overrides")
+        prefix = component.setting_prefix
         if isinstance(rule, RenamedKey) and rule.is_setting and settings and prefix is not None:
             if settings.child(prefix + rule.path) and not _is_shadowed(rule, component):
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
@@ -282,9 +283,11 @@ class PlanRenamer:
 
         If the new key is present too, that is an error, unless a `--set` flag supplied the old key.
         """
-        node, existing = parent.value[old], parent.child(new)
+        node = parent.value[old]
+        existing = parent.child(new)
         if convert is not None and not isinstance(node.value, (dict, list)):
-            node.value, node.source_text = convert(node.value), ""
+            node.value = convert(node.value)
+            node.source_text = ""
         if existing is None:  # Keep the order of the keys.
             parent.value = {
                 new if key == old else key: child for key, child in parent.value.items()

@@ -147,7 +147,9 @@ class Deviation(Struct, frozen=True, order=True):
     values: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        store, table, kind = self.key.store, self.key.table, self.key.kind
+        store = self.key.store
+        table = self.key.table
+        kind = self.key.kind
         if self.column:
             subject = f"{table} to {store}: " if kind is ChangeKind.CALL else f"{table}."
             return f"{subject}{self.column} {self.actual}, normally {self.expected}"

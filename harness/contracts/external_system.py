@@ -641,7 +641,8 @@ class GatewayClient:
 
         An operation may name another node instead. `settings` replace those of `system`.
         """
-        self._home, self._settings = home, settings or system.client_settings
+        self._home = home
+        self._settings = settings or system.client_settings
         self._startup_timeout = round(system.node_settings.startup_timeout_s * SECOND)
         self._pending: dict[int, _PendingRequest] = {}  # By request ID.
         self._last_request_id = 0

@@ -20,7 +20,11 @@ from weaklink.harness.contracts.steps import CLIENTS as CLIENTS, RequestRule, St
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
-CUT, DELAY, LOSS, DUPLICATE, REORDER = "cut", "delay", "loss", "duplicate", "reorder"
+CUT = "cut"
+DELAY = "delay"
+LOSS = "loss"
+DUPLICATE = "duplicate"
+REORDER = "reorder"
 LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # The effects of network faults.
 # A further effect, which a driver prepares for only if the nemesis declares it.
 HTTP_REQUESTS = "http"
@@ -361,7 +365,10 @@ ALL_ACTIONS: frozenset[type] = frozenset(get_args(Action))
 EXTERNAL_SYSTEM_ACTIONS: frozenset[type] = frozenset(get_args(ExternalSystemAction))
 
 # The kinds of active faults in `ClusterView.node_faults`.
-CLOCK_SKEWED, DISK_SLOW, DISK_FULL, DISK_CORRUPTED = "clock", "slow", "full", "damaged"
+CLOCK_SKEWED = "clock"
+DISK_SLOW = "slow"
+DISK_FULL = "full"
+DISK_CORRUPTED = "damaged"
 
 
 class ActionResult(Struct, frozen=True):

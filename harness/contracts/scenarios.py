@@ -19,7 +19,8 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.steps import Step, StepEvent, StepFault
 from weaklink.harness.history.op import WATCH, Op, observation
 
-SCENARIO_F, EFFECTS_CHECK = "scenario", "effects"
+SCENARIO_F = "scenario"
+EFFECTS_CHECK = "effects"
 FIRST_CHECKPOINT = "start"
 FILES_TABLE = "volume-files"  # Stands for the files of a service in `observe.ignore`.
 

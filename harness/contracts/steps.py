@@ -23,7 +23,8 @@ EMPTY_REPLY_SUFFIX = " returning nothing"  # Ends the label of an empty reply to
 OTHER_PROTOCOL = "other"  # That of a step that no decoder has labeled.
 DEFAULT_GRACE_PERIOD = 10 * SECOND
 # A backlog forms before the signal, and the step is still in progress when the program handles it.
-TERMINATION_DELAY, TERMINATION_HOLD = SECOND // 2, 3 * SECOND // 2
+TERMINATION_DELAY = SECOND // 2
+TERMINATION_HOLD = 3 * SECOND // 2
 CLIENTS = "clients"  # Represents all clients as one end of a link.
 DISK = "disk"  # The receiver of a sync or rename.
 REPEAT_DURATION = 3 * SECOND  # By default, how long the copy of a request may take.

@@ -49,7 +49,8 @@ def plugin_import_path(factory: Callable[..., Any]) -> str:
     >>> plugin_import_path(plugin)
     'weaklink.harness.contracts.system:plugin'
     """
-    module, name = getattr(factory, "__module__", ""), getattr(factory, "__qualname__", "")
+    module = getattr(factory, "__module__", "")
+    name = getattr(factory, "__qualname__", "")
     if getattr(sys.modules.get(module), name, None) is not factory:
         problem = "must be a class or function at the top level of a module"
         raise ValueError(f"{name or repr(factory)} {problem}")
@@ -275,9 +276,14 @@ class DelegatingSystem(StateMachineSystem):
 
     def __init__(self, inner: StateMachineSystem) -> None:
         self.inner = inner
-        self.name, self.nodes, self.managers = inner.name, inner.nodes, inner.managers
-        self.services, self.supports, self.roles = inner.services, inner.supports, inner.roles
-        self.message, self.record = inner.message, inner.record
+        self.name = inner.name
+        self.nodes = inner.nodes
+        self.managers = inner.managers
+        self.services = inner.services
+        self.supports = inner.supports
+        self.roles = inner.roles
+        self.message = inner.message
+        self.record = inner.record
         self.capabilities = inner.capabilities
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:

@@ -50,7 +50,8 @@ class TrafficFlow(Struct, frozen=True):
 
     def with_messages(self, counts_by_size: Mapping[int, int]) -> TrafficFlow:
         """Return this flow with the given messages."""
-        count, sizes = sum(counts_by_size.values()), tuple(sorted(counts_by_size))
+        count = sum(counts_by_size.values())
+        sizes = tuple(sorted(counts_by_size))
         return msgspec.structs.replace(self, message_count=count, message_sizes=sizes)
 
 

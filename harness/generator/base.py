@@ -56,7 +56,8 @@ class Context(Struct, frozen=True, gc=False):
 
     def restrict(self, mask: int) -> Context:
         """Return this context restricted to the threads in `mask`."""
-        free, all_ = self.free & mask, self.all & mask
+        free = self.free & mask
+        all_ = self.all & mask
         return Context(
             self.time,
             free,
@@ -319,11 +320,13 @@ class SequenceGenerator(Struct, frozen=True):
 
     def op(self, ctx: Context) -> GeneratorStep:
         """Poll the current child generator for an op, moving on when it is exhausted."""
-        current, rest = self.current, self.rest
+        current = self.current
+        rest = self.rest
         while (step := current.op(ctx)) is None:
             if rest is None:
                 return None
-            current, rest = to_generator(rest.item), rest.next
+            current = to_generator(rest.item)
+            rest = rest.next
         result, next_gen = step
         if rest is None:
             return result, next_gen

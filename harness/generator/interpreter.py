@@ -175,7 +175,8 @@ class Interpreter:
         while self._free:
             step = self._generator.op(self._context(now))
             if step is None:
-                self._generator, self._is_wait_firm = NOTHING, False
+                self._generator = NOTHING
+                self._is_wait_firm = False
                 if self._context(now).is_idle:
                     commands.append(StopCommand())
                 break

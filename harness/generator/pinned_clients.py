@@ -56,7 +56,8 @@ class PinnedClientsGenerator(Struct, frozen=True):
         the op runs on such a thread, it is addressed to one of those nodes.
         """
         pinned = self.readers | self.writers
-        busy, writers = (self.writers & ~ctx.free).bit_count(), self.writers.bit_count()
+        busy = (self.writers & ~ctx.free).bit_count()
+        writers = self.writers.bit_count()
         due = self.last_write_at + (busy and 2 * WRITER_RAMP_TIME * busy // writers**2)
         held = pinned if not self.pinned_nodes else self.writers if ctx.time < due else 0
         ctx = replace(ctx, free=ctx.free & ~held) if held else ctx

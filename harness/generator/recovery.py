@@ -84,13 +84,15 @@ class AfterFirstResponse(Struct, frozen=True):
         The wrapped generator is held back until the system first serves a request. The event that
         shows this starts the wrapped generator's clock.
         """
-        origin, inner = self.origin, self.inner
+        origin = self.origin
+        inner = self.inner
         if origin < 0 and event.is_client and event.type != INVOKE and self.is_served(event):
             origin = 0 if ctx.time <= PROMPT_RESPONSE else ctx.time
         if inner.wants_events:
             if origin:
                 now = ctx.time - origin if origin > 0 else 0
-                ctx, event = replace(ctx, time=now), replace(event, time=now)
+                ctx = replace(ctx, time=now)
+                event = replace(event, time=now)
             inner = inner.update(ctx, event)
         return replace(self, inner=inner, origin=origin)
 
@@ -108,7 +110,8 @@ class UntilRecovered(Struct, frozen=True):
 
     def op(self, ctx: Context) -> GeneratorStep:
         """Emit the next fault or client op, or end once the system has recovered or timed out."""
-        wake_at, faults = self.deadline, self.nemesis
+        wake_at = self.deadline
+        faults = self.nemesis
         if wake_at < 0:
             step = faults.op(ctx)
             if step is None and ctx.restrict(thread_mask([NEMESIS])).is_idle:

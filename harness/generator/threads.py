@@ -123,7 +123,8 @@ class AnyGenerator(CompositeGenerator, frozen=True):
         idle = old_idle = self.idle_until or (0,) * n
         # `ctx.pick_index(n)`, inlined. Varying the first generator prevents starvation.
         pos = ((ctx.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
-        wake_at, is_firm = FOREVER, True
+        wake_at = FOREVER
+        is_firm = True
         for _ in range(n):
             if idle[pos] > ctx.time:
                 wake_at = min(wake_at, idle[pos])
@@ -157,7 +158,8 @@ class AnyGenerator(CompositeGenerator, frozen=True):
         An idle child whose state changes is no longer treated as idle, so it is asked for an op
         again.
         """
-        inner, idle = self.inner, self.idle_until
+        inner = self.inner
+        idle = self.idle_until
         for i, g in enumerate(self.inner):
             if g.wants_events and (changed := g.update(ctx, event)) is not g:
                 inner = (*inner[:i], changed, *inner[i + 1 :])
@@ -253,7 +255,8 @@ def reserve(*args: int | GeneratorLike) -> Generator:
     """
     *pairs, rest = args
     assert len(pairs) % 2 == 0, "expected (count, source) pairs followed by a default source"
-    reserved, first = [], 0
+    reserved = []
+    first = 0
     for count, source in zip(pairs[::2], pairs[1::2], strict=True):
         reserved.append(on_threads(range(first, first + count), source))
         first += count
@@ -269,9 +272,12 @@ class MixGenerator(CompositeGenerator, frozen=True):
 
     def op(self, ctx: Context) -> GeneratorStep:
         """Emit an op from a child generator that is chosen at random by weight."""
-        inner, weights, draws = self.inner, self.weights, self.draws
+        inner = self.inner
+        weights = self.weights
+        draws = self.draws
         while True:
-            i, draw = 0, draws.item
+            i = 0
+            draw = draws.item
             while draw >= weights[i]:
                 i += 1
             step = inner[i].op(ctx)
@@ -279,7 +285,8 @@ class MixGenerator(CompositeGenerator, frozen=True):
                 break
             if len(inner) == 1:
                 return None
-            inner, weights = inner[:i] + inner[i + 1 :], _remove_weight(weights, i)
+            inner = inner[:i] + inner[i + 1 :]
+            weights = _remove_weight(weights, i)
         result, next_gen = step
         if next_gen is not inner[i]:
             inner = (*inner[:i], next_gen, *inner[i + 1 :])
@@ -308,7 +315,9 @@ def mix(
 
 def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
     """Return the running sums of `weights`, normalized so that the last one is 1."""
-    total, partial_sum, bounds = sum(weights), 0.0, []
+    total = sum(weights)
+    partial_sum = 0.0
+    bounds = []
     for weight in weights:
         partial_sum += weight
         bounds.append(partial_sum / total)
@@ -372,11 +381,13 @@ class ConcurrentKeys(Struct, frozen=True):
             _bits_to_mask(members[i : i + self.group_size])
             for i in range(0, len(members), self.group_size)
         ]
-        groups, keys = list(self.groups or ()), self.keys
+        groups = list(self.groups or ())
+        keys = self.keys
         while len(groups) < len(masks):
             group, keys = self._start_next_key(keys)
             groups.append(group)
-        wake_at, n = PENDING.at, len(groups)
+        wake_at = PENDING.at
+        n = len(groups)
         first = ctx.pick_index(n) if n else 0
         for i in (*range(first, n), *range(first)):
             step, keys = self._next_group_op(groups, i, keys, ctx.restrict(masks[i]))

@@ -348,7 +348,8 @@ def cycle_times(*turns: Nanos | GeneratorLike) -> Generator:
     `cycle_times(10 * SECOND, writes, 5 * SECOND, reads)` runs `writes` for 10 s, then `reads` for 5
     s, and repeats.
     """
-    durations, sources = turns[::2], turns[1::2]
+    durations = turns[::2]
+    sources = turns[1::2]
     assert len(durations) == len(sources) and all(duration > 0 for duration in durations)
     return CycleTimes(tuple(to_generator(s) for s in sources), tuple(durations))
 

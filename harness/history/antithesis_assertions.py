@@ -21,8 +21,11 @@ SDK_OUTPUT_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
 # In the node's directory. Each incarnation has a separate file, because some SDKs truncate it.
 ASSERTION_FILE_GLOB = "assertions-*.jsonl"
 
-ALWAYS, ALWAYS_OR_UNREACHABLE = "always", "always_or_unreachable"
-SOMETIMES, REACHABLE, UNREACHABLE = "sometimes", "reachable", "unreachable"
+ALWAYS = "always"
+ALWAYS_OR_UNREACHABLE = "always_or_unreachable"
+SOMETIMES = "sometimes"
+REACHABLE = "reachable"
+UNREACHABLE = "unreachable"
 # The coverage of an assertion in a run, best first.
 AssertionCoverage = Literal["seen", "never true", "never reached"]
 COVERAGE_ORDER: tuple[AssertionCoverage, ...] = get_args(AssertionCoverage)
@@ -155,7 +158,8 @@ def _format_location(location: dict[str, Any]) -> str:
 
     Without instrumentation, the Java and .NET SDKs report a line number of 0 or less.
     """
-    line, function = location.get("begin_line"), location.get("function")
+    line = location.get("begin_line")
+    function = location.get("function")
     if not isinstance(line, int) or line <= 0:
         return ""
     return f"{location.get('file')}:{line}" + (f", in {function}" if function else "")

@@ -33,7 +33,9 @@ from weaklink.harness.history.op import (
 )
 
 INVOKE_CODE = OP_TYPES.index(INVOKE)
-_OK_CODE, _FAIL_CODE, _INFO_CODE = OP_TYPES.index(OK), OP_TYPES.index(FAIL), OP_TYPES.index(INFO)
+_OK_CODE = OP_TYPES.index(OK)
+_FAIL_CODE = OP_TYPES.index(FAIL)
+_INFO_CODE = OP_TYPES.index(INFO)
 
 _RADIX_SORT_LIMIT = 1 << 16  # NumPy sorts 16-bit integers in linear time.
 
@@ -157,22 +159,27 @@ class HistoryColumns(Struct, frozen=True):
 
     def count_ties(self) -> int:
         """Count the invocations that coincide with another process's ok or fail completion."""
-        invocations, completions = self.invocation_indices(), self._completion_indices()
+        invocations = self.invocation_indices()
+        completions = self._completion_indices()
         completions = completions[self.type[completions] != _INFO_CODE]
         completions = completions[np.argsort(self.time[completions], kind="stable")]
-        times, processes = self.time[completions], self.process[completions]
+        times = self.time[completions]
+        processes = self.process[completions]
         # The completions at the time of an invocation are those from `first` to `last`.
         first = np.searchsorted(times, self.time[invocations], "left")
         last = np.searchsorted(times, self.time[invocations], "right") - 1
         is_tied = first <= last
-        invocations, first, last = invocations[is_tied], first[is_tied], last[is_tied]
+        invocations = invocations[is_tied]
+        first = first[is_tied]
+        last = last[is_tied]
         process_changes = np.cumsum(processes != np.roll(processes, 1))
         has_several_processes = process_changes[first] != process_changes[last]
         return int((has_several_processes | (processes[first] != self.process[invocations])).sum())
 
     def count_reused_processes(self) -> int:
         """Count the processes that invoke another operation after an info completion."""
-        invocations, infos = self.invocation_indices(), self._completion_indices()
+        invocations = self.invocation_indices()
+        infos = self._completion_indices()
         infos = infos[self.type[infos] == _INFO_CODE]
         first_info: dict[int, int] = {}
         for i in infos.tolist():
@@ -206,7 +213,9 @@ def build_columns(
         return None
     fields = _to_numpy(encoder.finish())
     fields |= {"type": fields["type"].astype(np.int8), "f": fields["f"].astype(np.int32)}
-    time, process, types = fields["time"], fields["process"], fields["type"]
+    time = fields["time"]
+    process = fields["process"]
+    types = fields["type"]
     if require_native and (not encoder.is_numbered or (time < 0).any()):
         return None
     is_timed = bool(((time >= 0) & (process >= 0)).any())
@@ -248,7 +257,8 @@ def _encode_failures(
     errors: dict[str | None, int] = {None: 0}
     if codes is not None:
         rows = np.flatnonzero((types == _FAIL_CODE) & (codes != ABSENT))
-        failures, indices = codes[rows].tolist(), {}
+        failures = codes[rows].tolist()
+        indices = {}
         for code in dict.fromkeys(failures):
             name = error_code(decode_value(code, ABSENT, objects))
             name = name if isinstance(name, str | None) else ""
@@ -277,7 +287,8 @@ def _pair_columns(
         processes.astype(np.uint16) if processes.max(initial=0) < _RADIX_SORT_LIMIT else processes
     )
     order = np.argsort(sort_keys, kind="stable")
-    lines, processes = lines[order], processes[order]
+    lines = lines[order]
+    processes = processes[order]
     is_invocation = types[lines] == INVOKE_CODE
     # Within a process, invocations and completions must alternate.
     is_completion = np.zeros(len(lines), np.bool_)
@@ -285,7 +296,8 @@ def _pair_columns(
     if (is_invocation == is_completion).any():
         return None
     positions = np.flatnonzero(is_completion)
-    invocations, completions = lines[positions - 1], lines[positions]
+    invocations = lines[positions - 1]
+    completions = lines[positions]
     goes_back = (processes[1:] == processes[:-1]) & (np.diff(time[lines]) < 0)
     if goes_back.any() or (f[completions] != f[invocations]).any():
         return None

@@ -109,7 +109,8 @@ def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
 
     If `is_timed` is false, the history has no real times, so the time is omitted.
     """
-    op, is_determinate = call.invoke, not call.is_indeterminate
+    op = call.invoke
+    is_determinate = not call.is_indeterminate
     committed = _describe_transaction(op.f, call.result) if call.is_ok else None
     if op.value == {} and op.f not in QUERY_OPS and isinstance(call.result, Mapping):
         # A custom operation may get all its fields while it runs, as one in Python does.
@@ -209,7 +210,8 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
 
 def _describe_outcome(call: Call) -> PhraseTemplate:
     """Return a phrase for how an operation ended, such as "returned 4" or "failed"."""
-    f, completion = call.invoke.f, call.last_op
+    f = call.invoke.f
+    completion = call.last_op
     if call.is_indeterminate:
         return PhraseTemplate("got no response", "?")
     if f in REMOVAL_OPS and (
@@ -237,7 +239,8 @@ def _summarize_result(call: Call, result: Any) -> Any:
     ZooKeeper's stat records are omitted. A lock or election result, such as `{"token": 5}` or `[5,
     written_value]`, is reduced to its fencing token.
     """
-    f, names = call.invoke.f, set(result) if isinstance(result, Mapping) else set()
+    f = call.invoke.f
+    names = set(result) if isinstance(result, Mapping) else set()
     if f == "multi" or "czxid" in names:
         return "there" if f == "exists" else UNSET
     if f not in QUERY_OPS and names & {"token", "requests", "deleted"}:
@@ -375,7 +378,8 @@ def format_call_interval(call: Call) -> str:
         return ""
     if call.is_indeterminate:
         return f"from {format_precise_time(start)} on"
-    start_text, end_text = format_precise_time(start), format_precise_time(call.end_time)
+    start_text = format_precise_time(start)
+    end_text = format_precise_time(call.end_time)
     return (
         f"{start_text} to {end_text}"
         if start_text != end_text

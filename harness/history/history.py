@@ -188,8 +188,11 @@ class History:
             cls(list(ops), source=source, line_numbers=line_numbers)
             raise AssertionError("the constructor must reject events that cannot be paired")
         history = cls.__new__(cls)
-        history.ops, history.columns, history.node_states = ops, columns, node_states or {}
-        history.is_timed, history.line_numbers = columns.is_timed, line_numbers
+        history.ops = ops
+        history.columns = columns
+        history.node_states = node_states or {}
+        history.is_timed = columns.is_timed
+        history.line_numbers = line_numbers
         history.is_time_ordered, history.encoded = columns.is_time_ordered(), columns.to_encoded()
         return history
 
@@ -241,7 +244,8 @@ class History:
     @cached_property
     def calls(self) -> list[Call]:
         """The client operations, in order of invocation."""
-        ops, partner = self.ops, self.partner
+        ops = self.ops
+        partner = self.partner
         return [
             Call(ops[i], ops[partner[i]] if partner[i] >= 0 else None)
             for i in self.invocation_indices
@@ -326,14 +330,16 @@ def _pair_ops(
     invocations: list[int] = []
     pending: dict[Any, int] = {}
     nemesis_ops = NemesisPairing()
-    pop_pending, add_invocation = pending.pop, invocations.append
+    pop_pending = pending.pop
+    add_invocation = invocations.append
     for i, op in enumerate(ops):
         process = op.process
         if isinstance(process, str):
             if process == NEMESIS and (start := nemesis_ops.record(op, i)) is not None:
                 partner[i], partner[start] = start, i
             continue
-        type_, j = op.type, pop_pending(process, -1)
+        type_ = op.type
+        j = pop_pending(process, -1)
         if type_ == INVOKE:
             if j >= 0:
                 raise _pairing_error(ops, source, line_numbers, i, j)
@@ -357,13 +363,15 @@ def _pairing_error(
 
     `j` is the index of that process's pending invocation, or -1 if it has none.
     """
-    op, location = ops[i], _op_location(source, line_numbers, i)
+    op = ops[i]
+    location = _op_location(source, line_numbers, i)
     if j < 0:
         return HistoryError.from_location(
             location,
             f"process {op.process} completes {op.f!r} as {op.type}, but has no pending operation",
         )
-    invocation, invocation_line = ops[j], f"line {_op_location(source, line_numbers, j).line}"
+    invocation = ops[j]
+    invocation_line = f"line {_op_location(source, line_numbers, j).line}"
     if op.type == INVOKE:
         return HistoryError.from_location(
             location,
@@ -388,7 +396,8 @@ def _require_sequential_processes(history: History, source: str) -> None:
 
     Pairing does not detect this if the lines are not in time order.
     """
-    ops, line_numbers = history.ops, history.line_numbers
+    ops = history.ops
+    line_numbers = history.line_numbers
     last_completion: dict[Any, int] = {}  # The index of each process's last completion.
     for i in history.invocation_indices:
         op = ops[i]

@@ -168,13 +168,16 @@ def encode_events(
     ops = [_NON_CLIENT_PLACEHOLDER if isinstance(op.process, str) else op for op in ops]
     f_codes = {f: index for index, f in enumerate(dict.fromkeys([op.f for op in ops]))}
     errors: dict[str | None, int] = {None: 0}
-    error, observed_a, observed_b = [0] * len(ops), [ABSENT] * len(ops), [ABSENT] * len(ops)
+    error = [0] * len(ops)
+    observed_a = [ABSENT] * len(ops)
+    observed_b = [ABSENT] * len(ops)
     for i in [i for i, op in enumerate(ops) if op.type == FAIL]:
         name = ops[i].code
         error[i] = errors.setdefault(name if isinstance(name, str | None) else "", len(errors))
         if ops[i].observed is not UNSET:
             observed_a[i], observed_b[i] = interner.encode_pair(ops[i].observed)
-    types, f = [_TYPE_CODES[op.type] for op in ops], [f_codes[op.f] for op in ops]
+    types = [_TYPE_CODES[op.type] for op in ops]
+    f = [f_codes[op.f] for op in ops]
     process = interner.encode_column([op.process for op in ops])[0]
     key = [ABSENT if op.key is UNSET else interner.encode_atom(op.key) for op in ops]
     value_a, value_b = interner.encode_column([op.value for op in ops])

@@ -87,7 +87,8 @@ class HistoryRecorder:
             UserError: If a read ends without a result.
         """
         caller = _current_task_or_thread()
-        value, key = snapshot_value(value), snapshot_value(key)
+        value = snapshot_value(value)
+        key = snapshot_value(key)
         with self._lock:
             process = self._idle_processes.pop(caller, None)
             if process is None:

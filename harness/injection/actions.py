@@ -193,10 +193,10 @@ class MembershipTracker:
                 self.chains.clear()
             self.chains.update(tuple(chain) for chain in data.get("chains", ()))
             self._epoch = int(data["epoch"])
-            before = {*self.current} or self._nodes
+            before = set(self.current) or self._nodes
             self.current = tuple(str(node) for node in data["members"])
             if self._triggers:
-                for node in sorted(before ^ {*self.current}):
+                for node in sorted(before ^ set(self.current)):
                     self._triggers.on_membership_change(
                         node, MEMBER_REMOVED if node in before else MEMBER_ADDED
                     )
@@ -226,7 +226,8 @@ def skip_reason(
     node = action.node
     if node not in all_nodes:
         return f"there is no node {node}"
-    up, paused = node in view.up, node in view.paused
+    up = node in view.up
+    paused = node in view.paused
     if type(action) in FAULT_KIND_BY_ACTION or isinstance(action, ResetClock | HealDisk):
         if reason := _node_fault_skip_reason(action, view):
             return reason

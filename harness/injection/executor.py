@@ -114,9 +114,13 @@ class NemesisExecutor:
         on_completion: Callable[[Op], None],
         await_starts: StartWaiter = lambda starts, on_done: on_done(),
     ) -> None:
-        self._nemesis, self._rng, self._guard = nemesis, rng, guard
-        self._get_view, self._get_time = get_view, get_time
-        self._apply, self._on_completion = apply, on_completion
+        self._nemesis = nemesis
+        self._rng = rng
+        self._guard = guard
+        self._get_view = get_view
+        self._get_time = get_time
+        self._apply = apply
+        self._on_completion = on_completion
         self._await_starts = await_starts
         self._awaited_starts: list[StartNode] = []
         self._are_related = getattr(nemesis, "are_related", lambda first, second: False)
@@ -193,7 +197,8 @@ class NemesisExecutor:
 
     def _reject(self, operation: _PendingOperation, step: _ActionProgress) -> ActionResult | None:
         """Return the result of an action that must not be applied, or None if it may be."""
-        action, position = step.action, operation.steps.index(step)
+        action = step.action
+        position = operation.steps.index(step)
         if isinstance(action, RunAdminOp) and position:
             # A waiting operation may be about to start the node that a retry needs.
             previous = operation.steps[position - 1]

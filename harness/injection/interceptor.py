@@ -42,7 +42,9 @@ from weaklink.harness.protocols.http1 import Http1Decoder
 # A short message in an unknown protocol can look like the beginning of a known one.
 DETECTION_TIMEOUT = 200 * MS
 MIN_STREAM_OPERATIONS = 2  # Any response can overlap the start of one operation by chance.
-FRAGMENT_INTERVAL, MAX_FRAGMENTS, FRAGMENTS_PER_CHUNK = 3 * MS, 64, 8
+FRAGMENT_INTERVAL = 3 * MS
+MAX_FRAGMENTS = 64
+FRAGMENTS_PER_CHUNK = 8
 # A connection goes silent only after TCP has acknowledged the step, which may take several writes.
 # Otherwise it would depend on timing whether keepalive works: Linux sends no probe while it
 # retransmits.
@@ -124,7 +126,8 @@ class _Outbox:
             return b"", False
         while self.held and self.held[0].is_released:
             self.ready.append(bytes(self.held.popleft().data))
-        data, self.ready = b"".join(self.ready), []
+        data = b"".join(self.ready)
+        self.ready = []
         is_eof = self.has_ended and not (self.held or self._has_sent_eof)
         self._has_sent_eof |= is_eof
         return data, is_eof
@@ -145,12 +148,16 @@ class Interceptor:
     """
 
     def __init__(self, link: DirectedLink, tracker: StepTracker, port: InterceptorPort) -> None:
-        self.site, self.sender_handle = "", 0
+        self.site = ""
+        self.sender_handle = 0
         self.tls: TlsBridge | None = None
         self.is_from_clients = link[0] == CLIENTS
-        self._link, self._tracker, self._port = link, tracker, port
+        self._link = link
+        self._tracker = tracker
+        self._port = port
         self._connection = DecodedConnection(self, tracker.shared)
-        self._to_server, self._to_client = _Outbox(), _Outbox()
+        self._to_server = _Outbox()
+        self._to_client = _Outbox()
         self._must_reset = self._is_closed = False
         self._at_reply_end: dict[Request, Callable[[], object]] = {}
         self._number = next(tracker.connection_numbers)
@@ -185,7 +192,7 @@ class Interceptor:
         if self._connection.is_detecting:
             self._port.call_later(DETECTION_TIMEOUT, self._end_detection)
         if self._connection.stop_reason or not (data or is_from_client):
-            for request in [*self._at_reply_end]:  # The decoder cannot report their ends now.
+            for request in list(self._at_reply_end):  # The decoder cannot report their ends now.
                 self.on_reply_end(request)
         if not data:
             if self._repetition and not is_from_client:
@@ -223,7 +230,8 @@ class Interceptor:
             self._flush()
 
     def _flush(self) -> None:
-        must_reset, self._must_reset = self._must_reset, False
+        must_reset = self._must_reset
+        self._must_reset = False
         output = Forwarding(*self._to_server.take(), *self._to_client.take(), must_reset)
         if self.tls:
             output.to_server = self.tls.encrypt(
@@ -312,7 +320,8 @@ class Interceptor:
 
     def on_undecoded(self, data: bytes, *, is_from_client: bool) -> None:
         """Treat the data that the client sends between two replies as one request."""
-        request, tracker = self._undecoded, self._tracker
+        request = self._undecoded
+        tracker = self._tracker
         if not is_from_client:
             self._undecoded = None
             if request:
@@ -329,7 +338,8 @@ class Interceptor:
 
     def _label_next_position(self) -> str:
         if self._client_requests != self._tracker.client_requests and not self.is_from_clients:
-            self._client_requests, self._position = self._tracker.client_requests, 0
+            self._client_requests = self._tracker.client_requests
+            self._position = 0
         self._position += 1
         return label_position(self._position)
 
@@ -442,7 +452,8 @@ class Interceptor:
         self._flush()
 
     def _repeat(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
-        tracker, is_concurrent = self._tracker, rule.effect is StepEffect.REPEAT_CONCURRENTLY
+        tracker = self._tracker
+        is_concurrent = rule.effect is StepEffect.REPEAT_CONCURRENTLY
         barrier = WriteBarrier()
 
         def report(obstacle: str) -> None:

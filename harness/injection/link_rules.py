@@ -105,7 +105,8 @@ def apply_link_faults(
             time for each copy, starting with the original, and is empty if the message is lost.
             `may_reorder` is true if later messages may overtake this one.
     """
-    copy_delays, may_reorder = [0], False
+    copy_delays = [0]
+    may_reorder = False
     for fault in faults:
         shape = fault.action
         assert isinstance(shape, ShapeLinks)

@@ -48,7 +48,9 @@ class InjectedFault:
     def __init__(
         self, description: str, started: float, heal: Callable[[InjectedFault], None]
     ) -> None:
-        self.description, self.started, self._heal = description, started, heal
+        self.description = description
+        self.started = started
+        self._heal = heal
         self.ended: float | None = None
         self.evidence: dict[str, int] = {}
 
@@ -166,7 +168,8 @@ class FaultInjector(ABC):
             FaultError: If a name is unknown, or this machine cannot inject the fault.
         """
         __tracebackhide__ = True
-        description, tag = describe_call("partition", sides), next(self._tags)
+        description = describe_call("partition", sides)
+        tag = next(self._tags)
         action = DropLinks(tag, self._links_between(description, sides))
         return self._inject(description, {action: HealLinks(tag)}, require_effect=require_effect)
 
@@ -186,7 +189,8 @@ class FaultInjector(ABC):
             ValueError: If `by` is not a duration.
         """
         __tracebackhide__ = True
-        description, tag = describe_call("delay", [*sides, f"by={by}"]), next(self._tags)
+        description = describe_call("delay", [*sides, f"by={by}"])
+        tag = next(self._tags)
         if (delay := parse_duration(by)) <= 0:
             raise FaultError(f"{description}: the delay must be positive")
         action = ShapeLinks(tag, self._links_between(description, sides), delay=delay)
@@ -219,8 +223,9 @@ class FaultInjector(ABC):
     ) -> InjectedFault:
         """Apply all the keys of `undo_by_action`, or none of them. Its values heal the fault."""
         __tracebackhide__ = True
-        started, undo = self.now, [*undo_by_action.values()]
-        results = self._apply([*undo_by_action])
+        started = self.now
+        undo = list(undo_by_action.values())
+        results = self._apply(list(undo_by_action))
         if reasons := [result.reason for result in results if not result.applied]:
             self._apply(
                 [step for step, result in zip(undo, results, strict=True) if result.applied]
@@ -246,14 +251,15 @@ class FaultInjector(ABC):
     def _resolve(self, description: str, side: Side) -> list[NodeId]:
         """Return the nodes that a name or a list of names stands for, without duplicates."""
         __tracebackhide__ = True
-        known, names = self._nodes_by_name(), [side] if isinstance(side, str) else side
+        known = self._nodes_by_name()
+        names = [side] if isinstance(side, str) else side
         if not names:
             raise FaultError(f"{description}: expected at least one name")
         for name in names:
             if not isinstance(name, str) or name not in known:
                 hint = suggest_spelling(str(name), known) if known else "nothing has been started"
                 raise FaultError(f"{description}: unknown name {name!r}; {hint}")
-        return [*dict.fromkeys(node for name in names for node in known[name])]
+        return list(dict.fromkeys(node for name in names for node in known[name]))
 
     def _links_between(self, description: str, sides: Sequence[Side]) -> tuple[DirectedLink, ...]:
         """Return the links between different sides, or between a single side and the rest."""

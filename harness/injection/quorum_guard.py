@@ -49,7 +49,8 @@ class QuorumGuard:
         `planned` has the known actions of the same operation. An operation that erases half of all
         nodes at once does so on purpose, and is not restricted.
         """
-        erases, removes = find_erased([action]), _find_subjects(REMOVE_NODE, [action])
+        erases = find_erased([action])
+        removes = _find_subjects(REMOVE_NODE, [action])
         affected = (erases | removes).intersection(view.nodes) - self._removed
         if not affected or 2 * len(find_erased(planned)) >= len(view.nodes):
             return ""

@@ -125,10 +125,14 @@ class Repetition:
     ) -> None:
         from weaklink.harness.protocols.http1_capture import CapturedRequest, ResponseDigest
 
-        self.request, self._is_concurrent = request, is_concurrent
-        self._call_later, self._send_copy = call_later, send_copy
-        self._hold_request, self._hold_reply = hold_request, hold_reply
-        self._report, self._on_end = report, on_end
+        self.request = request
+        self._is_concurrent = is_concurrent
+        self._call_later = call_later
+        self._send_copy = send_copy
+        self._hold_request = hold_request
+        self._hold_reply = hold_reply
+        self._report = report
+        self._on_end = on_end
         self._captured = CapturedRequest()
         self._reply = ResponseDigest(request.method)
         self._copy_reply = ResponseDigest(request.method)

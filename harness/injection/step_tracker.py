@@ -39,7 +39,8 @@ from weaklink.harness.protocols.decoder import Request, SharedTable
 from weaklink.harness.protocols.labels import mask_identifiers
 
 MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
-MAX_DISTINCT_STEPS, MAX_TRACE_LENGTH = 50_000, 10_000
+MAX_DISTINCT_STEPS = 50_000
+MAX_TRACE_LENGTH = 10_000
 
 
 class StepOccurrence(Struct):
@@ -132,7 +133,8 @@ class StepTracker:
         has_real_servers: bool = False,
     ) -> None:
         self._has_real_servers = has_real_servers
-        self._services, self._on_report = services, on_report
+        self._services = services
+        self._on_report = on_report
         self._rules: dict[str, _RuleState] = {}
         self._is_recording = False
         self._trace: list[StepEvent] | None = None
@@ -169,7 +171,8 @@ class StepTracker:
 
     def take_trace(self) -> list[StepEvent]:
         """Return every step since the previous call, up to a limit, with the occurrence 0."""
-        trace, self._trace = self._trace or [], []
+        trace = self._trace or []
+        self._trace = []
         return trace
 
     def hold_writes(self) -> None:
@@ -232,7 +235,7 @@ class StepTracker:
         return ""
 
     def _abort_connections(self, is_selected: Callable[[DirectedLink], bool]) -> int:
-        return sum(it.abort() for it, link in [*self._connections.items()] if is_selected(link))
+        return sum(it.abort() for it, link in list(self._connections.items()) if is_selected(link))
 
     def make_step(self, link: DirectedLink, label: str) -> Step:
         """Return the step of a request between two nodes, which names their services."""
@@ -270,7 +273,8 @@ class StepTracker:
 
         `random` returns a uniform value in [0, 1).
         """
-        (sender, receiver), services = occurrence.link, self._services
+        (sender, receiver) = occurrence.link
+        services = self._services
         label = occurrence.request.label
         step = Step(services.get(sender, sender), services.get(receiver, receiver), label)
         if sender == CLIENTS and not occurrence.is_reply:
@@ -309,7 +313,9 @@ class StepTracker:
         if (state := self._rules.get(rule.tag)) is None:
             return
         state.affected += 1
-        link, request, status = occurrence.link, occurrence.request, rule.error or occurrence.status
+        link = occurrence.link
+        request = occurrence.request
+        status = rule.error or occurrence.status
         if rule.step and state.affected == 1:
             node = link[0] if rule.effect.hits_sender(rule.step) else link[1]
             self._on_report(StepReached(rule.tag, node, occurrence.site, occurrence.origin))
@@ -334,7 +340,9 @@ class StepTracker:
         self._on_report(StepReached(rule.tag, node, occurrence.site, occurrence.origin, reason))
 
     def _record(self, step: Step, occurrence: StepOccurrence) -> None:
-        is_reply, site, request = occurrence.is_reply, occurrence.site, occurrence.request
+        is_reply = occurrence.is_reply
+        site = occurrence.site
+        request = occurrence.request
         if (counts := self._counts.get((step, is_reply))) is None:
             if len(self._counts) >= MAX_DISTINCT_STEPS:
                 self.traffic.add_unlabeled_data(occurrence.link, b"", "there are too many labels")
@@ -343,7 +351,8 @@ class StepTracker:
         if (at_site := counts.sites.get(site)) is None:
             at_site = counts.sites[site] = _SiteCounts([0] * (MAX_REPETITION + 1))
         if at_site.operation != self.client_requests or step.sender == CLIENTS:
-            at_site.operation, at_site.in_operation = self.client_requests, 0
+            at_site.operation = self.client_requests
+            at_site.in_operation = 0
         counts.total += 1
         at_site.in_operation += 1
         if not (is_reply or counts.is_wait_reported) and step in self._waiting_steps:
@@ -377,7 +386,8 @@ class StepTracker:
 def _make_trace_event(
     step: Step, occurrence: StepOccurrence, rule: RequestRule | None
 ) -> StepEvent:
-    request, is_reply = occurrence.request, occurrence.is_reply
+    request = occurrence.request
+    is_reply = occurrence.is_reply
     return StepEvent(
         step,
         request.kind,
@@ -394,7 +404,8 @@ def _make_trace_event(
 
 
 def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
-    rule, request = state.rule, occurrence.request
+    rule = state.rule
+    request = occurrence.request
     if rule.effect.is_at_reply(step) != occurrence.is_reply and step.receiver != DISK:
         return False
     if rule.step is None:

@@ -27,7 +27,7 @@ BACKOFF_SYSCTLS = {"tcp_rto_max_ms": "1000", "tcp_syn_retries": "127", "tcp_retr
 
 def select_tcp_sysctls(supported: Collection[str]) -> dict[str, str]:
     """Return the TCP settings of a node, given the names in its kernel's net.ipv4."""
-    return ORPHAN_SYSCTLS | (BACKOFF_SYSCTLS if BACKOFF_SYSCTLS.keys() <= {*supported} else {})
+    return ORPHAN_SYSCTLS | (BACKOFF_SYSCTLS if BACKOFF_SYSCTLS.keys() <= set(supported) else {})
 
 
 def get_orphan_timeout(host: str) -> Nanos:

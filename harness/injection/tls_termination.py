@@ -43,7 +43,8 @@ class EncryptedCopy:
     """A `RequestCopy` that sends another one in its own TLS session."""
 
     def __init__(self, copy: RequestCopy) -> None:
-        self._copy, self._is_sent = copy, False
+        self._copy = copy
+        self._is_sent = False
         self._server = TlsEndpoint(get_client_context(), is_server=False)
 
     def on_connect(self) -> bytes:
@@ -87,7 +88,8 @@ class TlsBridge:
 
     def encrypt(self, plaintext: bytes, *, is_last: bool, is_to_client: bool) -> bytes:
         """Return the bytes to send to one end, including those of its handshake."""
-        client, server = self._client, self._server
+        client = self._client
+        server = self._server
         if is_to_client and not server.is_established:
             return b""  # A handshake with a server that does not respond must not succeed.
         sender, receiver = (server, client) if is_to_client else (client, server)

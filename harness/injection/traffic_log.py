@@ -12,7 +12,8 @@ from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.history.node_state import NodeId
 
-MAX_POSITION, LATER_MESSAGE = 8, "a later message"
+MAX_POSITION = 8
+LATER_MESSAGE = "a later message"
 _TLS_RECORD = re.compile(rb"[\x14-\x17]\x03")
 _NUMBER = re.compile(rb"\d+")
 

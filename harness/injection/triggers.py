@@ -40,14 +40,21 @@ from weaklink.harness.contracts.system import StateMachineSystem, System, union_
 from weaklink.harness.history.node_state import NodeId
 
 # The subject is a message or record type.
-SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"
+SENDS = "sends"
+RECEIVES = "receives"
+PERSISTS = "persists"
 # The subject is a regular expression or a glob.
-LOGS, CREATES, WRITES = "logs", "creates", "writes"
-STATE_MACHINE_VERBS, PROGRAM_VERBS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
-MEMBER_ADDED, MEMBER_REMOVED = "member-added", "member-removed"
+LOGS = "logs"
+CREATES = "creates"
+WRITES = "writes"
+STATE_MACHINE_VERBS = (SENDS, RECEIVES, PERSISTS)
+PROGRAM_VERBS = (LOGS, CREATES, WRITES)
+MEMBER_ADDED = "member-added"
+MEMBER_REMOVED = "member-removed"
 SNAPSHOT = "Snapshot"  # Matches every PersistSnapshot and CompactWal, whatever its record type.
 # The subject `rare` matches the 1st, 2nd, 4th, 8th and 16th occurrence of each type.
-RARE, RARE_OCCURRENCES = ("rare", (1, 2, 4, 8, 16))
+RARE = "rare"
+RARE_OCCURRENCES = (1, 2, 4, 8, 16)
 
 # Typical log lines for snapshots, elections and membership changes.
 COMMON_LOG_PATTERNS = (
@@ -239,7 +246,8 @@ def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[Optio
 
 def impossible_trigger_reason(trigger: str, system: System) -> str:
     """Return why `trigger` can never occur in `system`, or "" if it can."""
-    verb, names = trigger_verb(trigger), _type_names_by_verb(system)
+    verb = trigger_verb(trigger)
+    names = _type_names_by_verb(system)
     if not verb:
         reportable = {
             *system.roles,
@@ -261,7 +269,7 @@ def impossible_trigger_reason(trigger: str, system: System) -> str:
     supported_verbs = (
         (SENDS, RECEIVES, *PROGRAM_VERBS)
         if isinstance(system, StdioSystem)
-        else (*names,) or PROGRAM_VERBS
+        else tuple(names) or PROGRAM_VERBS
     )
     if verb not in supported_verbs:
         return (
@@ -298,7 +306,9 @@ def candidate_triggers(system: System) -> list[Any]:
             [{LOGS: pattern} for pattern in COMMON_LOG_PATTERNS],
         ]
     max_size = max(map(len, groups))
-    return [item for group in groups if group for item in [*group] * round(max_size / len(group))]
+    return [
+        item for group in groups if group for item in list(group) * round(max_size / len(group))
+    ]
 
 
 def rare_triggers(system: System) -> list[Any]:
@@ -329,7 +339,7 @@ def _type_names_by_verb(system: System) -> dict[str, list[str]]:
 def _changeable_roles(system: System) -> set[str]:
     """Return the roles, such as leader, that a node can take on during a run."""
     if not (isinstance(system, ExternalSystem) and system.services):
-        return {*system.roles}
+        return set(system.roles)
     replicated = [nodes[0] for nodes in system.services.values() if len(nodes) > 1]
     return {role for node in replicated for role in system.service_of(node).roles}
 
@@ -344,7 +354,8 @@ class TriggerSet:
     def __init__(
         self, triggers: Iterable[str], on_trigger: Callable[[NodeId, str, str], object]
     ) -> None:
-        self._triggers, self._on_trigger = dict.fromkeys(triggers), on_trigger
+        self._triggers = dict.fromkeys(triggers)
+        self._on_trigger = on_trigger
         # The number of events of each type. Only counted for `rare` triggers.
         self._occurrences = Counter[tuple[str, str]]()
         # The type of the last message that each node received.

@@ -75,7 +75,8 @@ class _WipingNemesis:
     """
 
     def __init__(self, inner: Nemesis, mutation: DataLoss) -> None:
-        self._inner, self._mutation = inner, mutation
+        self._inner = inner
+        self._mutation = mutation
         self._wipe_indexes: Collection[int] = ()  # Indexes into the current op's actions.
 
     def __getattr__(self, name: str) -> Any:

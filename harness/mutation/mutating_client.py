@@ -112,7 +112,8 @@ class MutatingClient:
     """
 
     def __init__(self, inner: ClientStateMachine, mutation: Mutation) -> None:
-        self._inner, self._mutation = inner, mutation
+        self._inner = inner
+        self._mutation = mutation
         self._pending: dict[Any, Interception] = {}  # By process.
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:

@@ -29,7 +29,8 @@ READ, WRITE, APPEND = "r", "w", "append"  # Micro-operations of a transaction.
 
 QueryKey = Hashable
 _UNREACHED_OFFSET = 1_000_000  # No counter advances this far during a run.
-_MIN_RANDOM_ID_LENGTH, _CHANGED_CHARACTERS = 10, 6
+_MIN_RANDOM_ID_LENGTH = 10
+_CHANGED_CHARACTERS = 6
 # Keeps digits and hexadecimal letters in their class, so that the format of an ID stays valid.
 _ROTATED = str.maketrans("0123456789abcdefABCDEF", "5678901234defabcDEFABC")
 
@@ -166,7 +167,8 @@ def fake_txn_result(op: Op, read_results: Sequence[Sequence[Any]]) -> list[list[
     >>> fake_txn_result(op, [["r", 1, [4]], ["r", 1, [4]]])
     [['r', 1, [4]], ['append', 1, 5], ['r', 1, [4, 5]]]
     """
-    pending_reads, own_writes = iter(read_results), dict[Any, list[Sequence[Any]]]()
+    pending_reads = iter(read_results)
+    own_writes = dict[Any, list[Sequence[Any]]]()
     result: list[list[Any]] = []
     for f, key, value in get_micro_ops(op):
         if f != READ:

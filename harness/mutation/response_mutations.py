@@ -223,7 +223,9 @@ class DuplicateRequest(WriteMutation):
         another write to that key, because an immediate repeat would be invisible.
         """
         if self._is_due and self._pending_duplicate is not None and not self.effect:
-            duplicate, self._pending_duplicate, self._is_due = self._pending_duplicate, None, False
+            duplicate = self._pending_duplicate
+            self._pending_duplicate = None
+            self._is_due = False
             self.effect = f"{describe_invocation(duplicate)} was executed again later"
             duplicate_result = yield replace(duplicate, process=op.process, index=op.index)
             if duplicate_result.type == INFO:

@@ -101,10 +101,12 @@ def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
         yield DisabledCheck("", "settle", "the settling period")
     for index, entry in enumerate(plan.properties):
         for timing in ("always", "eventually"):
-            name, query = str(entry.get("name")), entry.get(timing)
+            name = str(entry.get("name"))
+            query = entry.get(timing)
             path = f"properties.{index}.{timing}"
             if isinstance(query, list) and query:
-                path, query = f"{path}.{len(query) - 1}", query[-1]
+                path = f"{path}.{len(query) - 1}"
+                query = query[-1]
             query = _as_mapping(query)
             if query.get("ignore_others"):
                 part = "detection of rejected and invented values"

@@ -184,7 +184,7 @@ def _find_external_references(
 ) -> Iterator[ValidationIssue]:
     """Yield an issue for each variable that points outside the run. It never quotes the value."""
     for name, location in definitions.locations.items():
-        is_allowed = {name, *find_host_variables(name, definitions.values)} & {*allowed}
+        is_allowed = {name, *find_host_variables(name, definitions.values)} & set(allowed)
         if not is_allowed and (target := find_external_target(name, definitions.values)):
             example = "{db}" if target == SERVER else "{data}"
             message = (

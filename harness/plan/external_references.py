@@ -8,7 +8,8 @@ from collections.abc import Mapping
 
 from weaklink.harness.base.secret_names import contains_secret_word
 
-SERVER, DATABASE_FILE = "a server", "a database file"
+SERVER = "a server"
+DATABASE_FILE = "a database file"
 
 _SERVERS = (
     "postgres|pg|mysql|maria|mssql|sqlserver|oracle|mongo|redis|valkey|memcache|amqp|rabbit|kafka"

@@ -65,7 +65,8 @@ class SchemaBuilder:
                 array = {"type": "array", "items": items}
                 return {"anyOf": [array, items]} if shape.allows_single else array
             case TupleShape():
-                size, item_schemas = len(shape.items), [self.build(item) for item in shape.items]
+                size = len(shape.items)
+                item_schemas = [self.build(item) for item in shape.items]
                 return {"type": "array", "items": item_schemas, "minItems": size, "maxItems": size}
             case MappingShape():
                 keys = _leaf_schema(shape.key)  # Variables are not expanded in keys.
@@ -81,7 +82,8 @@ class SchemaBuilder:
 
     def build_struct(self, cls: type[Struct]) -> JsonSchema:
         """Return the object schema of a struct class, with descriptions from its docstring."""
-        shape, descriptions = StructShape(cls), _field_descriptions(cls)
+        shape = StructShape(cls)
+        descriptions = _field_descriptions(cls)
         properties = {}
         for key, option in shape.fields.items():
             keywords: dict[str, Any] = {"description": descriptions.get(option.name)}

@@ -172,7 +172,8 @@ def parse_plan(
         apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
     notes = command_workload.remove_dependent_properties(tree, replaced) if replaced else []
-    system, workload = tree.child("system"), tree.child("workload")
+    system = tree.child("system")
+    workload = tree.child("workload")
     if (system and system.child(COMPOSE)) or (workload and workload.child(COMMAND)):
         tree.value.setdefault("driver", build_tree("live"))  # Neither can be simulated.
     if system_only:
@@ -200,7 +201,7 @@ def _keep_environment_as_written(node: PlanNode, field: str = "") -> None:
 
 def _keep_only_system(tree: PlanNode) -> None:
     """Remove the keys that do not affect how the system starts. Unknown keys remain errors."""
-    for key in {*PlanDocument.__struct_fields__} - _SYSTEM_KEYS:
+    for key in set(PlanDocument.__struct_fields__) - _SYSTEM_KEYS:
         tree.value.pop(key, None)
     tree.value["workload"] = build_tree({"name": OPERATIONS})
     tree.value.setdefault("driver", build_tree("live"))
@@ -208,11 +209,12 @@ def _keep_only_system(tree: PlanNode) -> None:
 
 def _find_python_path(plan: Plan, directory: Path) -> str:
     """Return the plan's `directory` if its Python code is there, so that a saved plan finds it."""
-    references = [plan.workload.name] * plan.has_user_class + [*plan.python_properties.values()]
+    references = [plan.workload.name] * plan.has_user_class + list(plan.python_properties.values())
     packages = {re.split("[.:]", reference)[0] for reference in references}
     if not any((directory / f"{it}.py").is_file() or (directory / it).is_dir() for it in packages):
         return ""
-    real, cwd = directory.resolve(), Path.cwd()
+    real = directory.resolve()
+    cwd = Path.cwd()
     return "" if real == cwd else str(real.relative_to(cwd) if real.is_relative_to(cwd) else real)
 
 
@@ -326,7 +328,8 @@ def _convert_tree(
     errors += _resolve_counts(values)
     if "ops" in values:
         # Sort the nodes too, so that an index in the plan leads to the entry that the user wrote.
-        ops, nodes = values["ops"], tree.value["ops"].value
+        ops = values["ops"]
+        nodes = tree.value["ops"].value
         order = sorted(range(len(ops)), key=lambda index: ops[index].at)
         values["ops"], nodes[:] = tuple(ops[i] for i in order), [nodes[i] for i in order]
     values.setdefault("name", "run")  # The name is invalid; validate the rest all the same.
@@ -393,7 +396,7 @@ def _select_secret_names(
 ) -> set[str]:
     """Return those of the variables `names` that are `declared` secret or look like secrets."""
     if isinstance(environ, UnexpandedEnviron):  # The values are unknown.
-        return {*names}
+        return set(names)
     # A declared secret may also be part of a variable that the plan uses.
     return find_secret_names(
         {name: environ.get(name, "") for name in (*names, *declared)}, declared
@@ -416,7 +419,8 @@ def _find_secret_variables(
     Returns:
         For each `(field path, expanded value)`, the text in which only the secrets are unexpanded.
     """
-    system, has_requests = values["system"].name, values["workload"].name in (OPERATIONS, COMMAND)
+    system = values["system"].name
+    has_requests = values["workload"].name in (OPERATIONS, COMMAND)
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]
     if (
         is_import_path(system)
@@ -434,7 +438,7 @@ def _find_secret_variables(
             written, public if restore_braces(value) == value else in_templates
         )
         for (field, value), written in tree.collect_variables().items()
-        if not public.keys() >= {*find_variable_names([written])}
+        if not public.keys() >= set(find_variable_names([written]))
         and re.match("|".join(patterns), stable_field_path(field))
         and not _NEEDED_TO_CHECK.match(field)
     }

@@ -39,7 +39,8 @@ from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variabl
 
 T = TypeVar("T")
 
-_ZERO_RUN, _ZEROS = bytes(256), re.compile(b"\0*")
+_ZERO_RUN = bytes(256)
+_ZEROS = re.compile(b"\0*")
 
 # Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
 _JSON_ESCAPE_TABLES = (
@@ -85,7 +86,9 @@ class _SubstringIndex:
             return text
 
         def replace_in_candidate(match: re.Match[str]) -> str:
-            run, pieces, end = match[0], [], 0
+            run = match[0]
+            pieces = []
+            end = 0
             for start in range(len(run) - self._shortest + 1):
                 prefix = run[start : start + MIN_CAPTURED_LENGTH]
                 for length in self._lengths_by_prefix.get(prefix, ()):
@@ -136,13 +139,13 @@ class SecretRedactor:
         }
         longest_first = sorted(self._placeholders, key=len, reverse=True)
         pattern = "|".join(map(_make_pattern, longest_first)) or r"\A(?!)"
-        self._text_pattern, self._bytes_pattern = (
-            re.compile(pattern),
-            re.compile(os.fsencode(pattern)),
-        )
-        self._variable_bytes = [*map(os.fsencode, longest_first)]
-        self._plan, self._saved_plan = plan, saved
-        self._captured, self._pseudonym_numbers = _SubstringIndex(), count(1)
+        self._text_pattern = re.compile(pattern)
+        self._bytes_pattern = re.compile(os.fsencode(pattern))
+        self._variable_bytes = list(map(os.fsencode, longest_first))
+        self._plan = plan
+        self._saved_plan = saved
+        self._captured = _SubstringIndex()
+        self._pseudonym_numbers = count(1)
         self._sent_values: set[str] = set()
 
     def add_captured(self, value: str) -> None:
@@ -238,7 +241,8 @@ class SecretRedactor:
         pieces = text.split(TRUNCATION_MARKER)
         for i in range(1, len(pieces)):
             before, after = pieces[i - 1 : i + 1]
-            prefixes, suffixes = [(0, "")], [(0, "")]
+            prefixes = [(0, "")]
+            suffixes = [(0, "")]
             for variant, placeholder in self._placeholders.copy().items():
                 if before[-MIN_SECRET_LENGTH:] in variant or after[:MIN_SECRET_LENGTH] in variant:
                     sizes = range(MIN_SECRET_LENGTH, len(variant) + 1)
@@ -309,7 +313,7 @@ class SecretRedactor:
         """Rewrite a file with its secrets replaced. In binary files they become asterisks."""
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             is_text = data.find(b"\0") < 0
-            extents = [(0, len(data))] if is_text else [*_find_extents(data)]
+            extents = [(0, len(data))] if is_text else list(_find_extents(data))
             redact = self._redact_text_bytes if is_text else self._mask_bytes
             # The run log may hold truncated secrets, which a search does not find.
             may_have_secrets = path.name == RUN_LOG_FILE or self._captured

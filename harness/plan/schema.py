@@ -50,7 +50,9 @@ IMPLIED_WORKLOADS = {"operations": OPERATIONS, "command": COMMAND}
 
 LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
-MAX_CLIENTS, MAX_NODES, MAX_RUNS = 10_000, 100, 1_000_000
+MAX_CLIENTS = 10_000
+MAX_NODES = 100
+MAX_RUNS = 1_000_000
 MIN_RATE = 0.0001  # Operations per second.
 DEFAULT_RATE = 100.0
 UNLIMITED_RATE = math.inf
@@ -63,7 +65,8 @@ RESERVED_NAMES = (
 SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
-_YAML_STR_TAG, _YAML_MAP_TAG = "tag:yaml.org,2002:str", "tag:yaml.org,2002:map"
+_YAML_STR_TAG = "tag:yaml.org,2002:str"
+_YAML_MAP_TAG = "tag:yaml.org,2002:map"
 
 
 class ComponentSpec(Struct, frozen=True):

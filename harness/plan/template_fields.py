@@ -48,7 +48,8 @@ def _find_templates(tree: PlanNode, field: str, has_programs: bool) -> Iterator[
         if _REQUEST_FIELD.match(field) or (has_programs and _PROGRAM_FIELD.match(field)):
             yield tree
         return
-    fault, command = tree.child("fault"), tree.child("command")
+    fault = tree.child("fault")
+    command = tree.child("command")
     if field.startswith(".nemesis") and fault and fault.value == "exec" and command:
         yield from (arg for _, arg in command.children() if arg.source_text)
     for key, child in tree.children():

@@ -210,10 +210,8 @@ def _map_settings(
         return _NAMED_NUMBER.sub(map_match, text)
 
     def map_service(service_name: str, service: Any) -> Any:
-        spec, prefix = (
-            {service: {}} if isinstance(service, str) else service,
-            setting_prefix(service_name),
-        )
+        spec = {service: {}} if isinstance(service, str) else service
+        prefix = setting_prefix(service_name)
         if "command" in spec:
             return _map_settings(PROGRAM, spec, defaults, transform, prefix)
         changed = {

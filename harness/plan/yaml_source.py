@@ -23,7 +23,8 @@ _VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-((?:\{[^{}]*\}|[^}])*))?\}")
 MIN_SECRET_LENGTH = 6  # Shorter values match unrelated text too often to be redacted.
 MAX_PLAN_LENGTH = 1_000_000  # In characters.
 MAX_VALUES = 100_000  # Per plan. An alias counts each time that it is used.
-MAX_NUMBER, OUT_OF_RANGE_MESSAGE = 1e300, "expected a finite number below 1e300"
+MAX_NUMBER = 1e300
+OUT_OF_RANGE_MESSAGE = "expected a finite number below 1e300"
 MAX_DEPTH = 50  # The maximum nesting of mappings and lists.
 TOO_DEEP_MESSAGE = f"lists and mappings are nested more than {MAX_DEPTH} deep"
 _SURROGATE = re.compile("[\ud800-\udfff]")  # Half of a UTF-16 surrogate pair.
@@ -97,7 +98,8 @@ class PlanNode(Struct):
         `path` uses the current key names, but the issue shows the keys that the user wrote. Values
         of environment variables in `message` are replaced with `${NAME}`.
         """
-        node, written_path = self, path
+        node = self
+        written_path = path
         for depth, key in enumerate(path, 1):
             child = node.child(key)
             # A single item stands for a list of it, and a name for a mapping with that name.
@@ -637,7 +639,8 @@ class _TreeBuilder:
         def substitute(match: re.Match[str]) -> str:
             if match[1]:
                 return "${"
-            name, default = match[2], match[3]
+            name = match[2]
+            default = match[3]
             if name not in self.environ and default is None:
                 message = f"the environment has no variable {name!r}"
                 self.report_issue(location, field, message, OptionCode.UNSET_VARIABLE)

@@ -35,7 +35,7 @@ def needs_control(prop: QueryProperty) -> bool:
         return False
     if isinstance(prop.expect, Emptiness):
         return prop.query.kind is RequestKind.HTTP or prop.query.value_path != EXIT_STATUS
-    return bool(prop.expected_fields) and {*prop.expected_fields} <= {*prop.lookup_fields}
+    return bool(prop.expected_fields) and set(prop.expected_fields) <= set(prop.lookup_fields)
 
 
 def make_control_fields(prop: QueryProperty, operations: list[Fields]) -> Fields:
@@ -63,7 +63,9 @@ def _vary_value(value: Any, attempt: int) -> Any:
         return value + attempt * _UNUSED_OFFSET
     text = format_query_value(value)
     if word := _LAST_WORD_WITH_DIGIT.search(text):
-        before, digits, after = text[: word.start(2)], word[2], text[word.end() :]
+        before = text[: word.start(2)]
+        digits = word[2]
+        after = text[word.end() :]
         if digits.isdecimal() and not _HEX.search(word[0]):
             return f"{before}{int(digits) + attempt * _UNUSED_OFFSET}{after}"
         if attempt == 1:
@@ -86,7 +88,8 @@ def question_absence(
         control: The control lookup, or None if the history has none.
         is_control_found: Whether it, too, seems to have found a record.
     """
-    query, results = prop.query, [lookup.answer.value for lookup in found]
+    query = prop.query
+    results = [lookup.answer.value for lookup in found]
     if control and is_control_found:
         return ambiguous_result(
             f"a lookup of a value that no operation used returned "
@@ -102,7 +105,7 @@ def question_absence(
         reason = f" ({control.answer.error})" if control else ""
         message = f"the response for an absent record could not be observed{reason}"
     elif len(by_members) > 1 and prop.expect is Emptiness.NOT_EMPTY:
-        examples = " and ".join(map(show_value, [*by_members.values()][:2]))
+        examples = " and ".join(map(show_value, list(by_members.values())[:2]))
         message = f"the lookups returned different kinds of result, such as {examples}"
     else:
         return None
@@ -120,10 +123,12 @@ def question_wrapper(prop: QueryProperty, lookup: QueryLookup) -> Assessment | N
     The control lookup cannot show that: `/orders/7/charges` may return 404 for an absent order, but
     `{"charges": []}` for an absent charge.
     """
-    query, record = prop.query, lookup.answer.value
+    query = prop.query
+    record = lookup.answer.value
     if not isinstance(record, dict) or query.not_found_if or query.ok_if:
         return None
-    members, sent = list_members(record), set(map(equality_key, lookup.fields.values()))
+    members = list_members(record)
+    sent = set(map(equality_key, lookup.fields.values()))
     looked_up = [lookup.fields.get(name) for name in prop.lookup_fields]
     others = dict(members)
     for value in looked_up:

@@ -76,7 +76,8 @@ def tally_values(
         _count(select_field(operations, prop.counted_field))
         for operations in (states.acknowledged, states.open, states.rejected, states.succeeded)
     )
-    result, initial = _count(elements), _count(baseline)
+    result = _count(elements)
+    initial = _count(baseline)
     return ValueTally(
         acked=acked,
         open=open_,
@@ -181,7 +182,8 @@ def assess_elements(
     Returns:
         An assessment that describes the first violated rule, or says that the property holds.
     """
-    tally, none = tally_values(prop, states, elements, baseline or ()), Multiset()
+    tally = tally_values(prop, states, elements, baseline or ())
+    none = Multiset()
     may_lose = prop.occurs is Occurrence.AT_MOST_ONCE
     may_repeat = prop.occurs is Occurrence.AT_LEAST_ONCE
     lost = none if may_lose else find_lost(tally)
@@ -221,7 +223,8 @@ def assess_count(
     in progress or has an unknown outcome may add one more.
     """
     low = len(states.acknowledged)
-    high, added = low + len(states.open), count - (baseline or 0)
+    high = low + len(states.open)
+    added = count - (baseline or 0)
     if low <= added <= high:
         return replace(HOLDS, compared=low)
     bounds = f"{low:,}" if low == high else f"{low:,} to {high:,}"
@@ -281,7 +284,8 @@ def _describe_lost(
 
 def _describe_duplicated(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
     """Build the failure report for `values` that occur too often in a query result."""
-    sent, names = tally.acked + tally.open, pluralize_name(prop.counted_operation)
+    sent = tally.acked + tally.open
+    names = pluralize_name(prop.counted_operation)
     how = "more often than sent" if tally.values_repeat and not tally.distinct else "more than once"
     return wrong_result(
         FindingCode.PROPERTY_ITEMS_DUPLICATED,
@@ -307,7 +311,8 @@ def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any])
 
 def _describe_invented(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
     """Build the failure report for `values` that a query found but no operation sent."""
-    name, allowance = prop.counted_operation, tally.allowance
+    name = prop.counted_operation
+    allowance = tally.allowance
     explained = f" (unknown outcomes explain at most {allowance:,})" if allowance else ""
     return wrong_result(
         FindingCode.PROPERTY_ITEMS_INVENTED,

@@ -95,7 +95,7 @@ def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
     if evaluation.node:
         record["node"] = evaluation.node
     if isinstance(prop, QueryProperty) and prop.for_each:
-        record["lookups"] = [*map(_encode_lookup, evaluation.lookups)]
+        record["lookups"] = list(map(_encode_lookup, evaluation.lookups))
         if evaluation.control:
             record["control"] = _encode_lookup(evaluation.control)
     else:

@@ -83,10 +83,10 @@ def _question_reuse(prop: QueryProperty, log: OperationLog) -> Finding | None:
     seen: set[Hashable] = set()
     for call in log.calls(prop.for_each):
         sent = call.invoke.value if isinstance(call.invoke.value, dict) else {}
-        if not call.is_ok or sent.keys() >= {*prop.lookup_fields}:
+        if not call.is_ok or sent.keys() >= set(prop.lookup_fields):
             continue
         values = {name: get_fields(call).get(name) for name in prop.lookup_fields}
-        is_compared = bool(sent) and sent.keys() <= {*prop.required_fields}
+        is_compared = bool(sent) and sent.keys() <= set(prop.required_fields)
         if equality_key(values) in seen and not is_compared:
             field = next(iter(sent), "FIELD")
             return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(

@@ -211,7 +211,7 @@ def _check_equal(value: Any, expected: Any) -> Assessment:
     if isinstance(value, dict) and isinstance(expected, dict):
         pairs = [(value.get(name), expected.get(name)) for name in value | expected]
     elif isinstance(value, list) and isinstance(expected, list):
-        pairs = [*zip_longest(value, expected)]
+        pairs = list(zip_longest(value, expected))
     else:
         return wrong
     return replace(wrong, distance=sum(not are_equal(*pair) for pair in pairs))
@@ -250,10 +250,8 @@ def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]
     compared with `expected`.
     """
     elements = None if answer.path_missing else result_shapes.list_elements(answer)
-    wanted, description = (
-        [unwrap_single(item) for item in expected],
-        result_shapes.show_value(expected),
-    )
+    wanted = [unwrap_single(item) for item in expected]
+    description = result_shapes.show_value(expected)
     if elements and len(elements) == 1 and isinstance(elements[0], list):
         is_row_expected = not any(isinstance(item, list) for item in wanted)
         elements = elements[0] if is_row_expected else elements
@@ -278,7 +276,8 @@ def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptin
     A result that is not list-like, such as a number, is reported as having the wrong shape, with
     advice on how to fix the plan.
     """
-    value, wants_empty = answer.value, expect is Emptiness.EMPTY
+    value = answer.value
+    wants_empty = expect is Emptiness.EMPTY
     description = "an empty list" if wants_empty else "a list that is not empty"
     is_text = answer.is_text and query.kind != RequestKind.REDIS
     is_zero_text = is_text and (value == "false" or parse_like(value, 0) == 0)
@@ -461,7 +460,7 @@ def _question_records(
             and _assess_lookup(prop, control).status is if_found
         )
         if question := absence.question_absence(
-            prop, [*found.values()], control, is_control_found=is_control_found
+            prop, list(found.values()), control, is_control_found=is_control_found
         ):
             return dict.fromkeys(found, question)
     return {
@@ -478,7 +477,8 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     Placeholders in the expected value are filled in from the operation's fields. If the query
     wrongly finds nothing, the item is reported as missing.
     """
-    answer, expect = _normalize_answer(prop, lookup.answer), prop.expect
+    answer = _normalize_answer(prop, lookup.answer)
+    expect = prop.expect
     if not isinstance(expect, (Emptiness, ExpectRange)):
         literal = expect.equals if isinstance(expect, ExpectEqual) else expect
         expect = ExpectEqual(equals=_bind_fields(literal, lookup.fields))

@@ -22,7 +22,8 @@ def assess_error(prop: Property, answer: QueryAnswer) -> Assessment | None:
         return _question_error(prop, answer.suspected_error)
     if answer.error is None:
         return None
-    code, remedy = FindingCode.PROPERTY_QUERY_FAILED, _suggest_remedy(prop, answer)
+    code = FindingCode.PROPERTY_QUERY_FAILED
+    remedy = _suggest_remedy(prop, answer)
     if answer.failure is QueryFailure.SERVED:
         return undecided(code, answer.error, remedy)
     return Assessment(AssessmentStatus.FAILED, code, answer.error, remedy, failure=answer.failure)

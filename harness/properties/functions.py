@@ -146,7 +146,8 @@ def assess_function(
     """Assess one evaluation. A violation takes precedence over an exception that followed it."""
     if error := assess_error(prop, evaluation.answer):
         return error
-    report, initial = decode_report(evaluation.answer), decode_report(baseline).comparisons
+    report = decode_report(evaluation.answer)
+    initial = decode_report(baseline).comparisons
     assessments = []
     for comparison in report.comparisons:
         before = next((it for it in initial if _is_same_kind(it, comparison)), None)
@@ -195,7 +196,8 @@ def to_query_property(
     prop: PythonProperty, comparison: ValueComparison, log: OperationLog
 ) -> QueryProperty:
     """Return the YAML property that makes the same comparison. Its query is meaningless."""
-    name, fields = comparison.operation, _list_fields(comparison.operation, log)
+    name = comparison.operation
+    fields = _list_fields(comparison.operation, log)
     field = comparison.field or (fields[0] if len(fields) == 1 else RESULT_FIELD)
     each = ExpectEach(contains_each=f"{{{name}.{field}}}")
     return QueryProperty(
@@ -222,7 +224,8 @@ def _assess_comparison(
     log: OperationLog,
     baseline: ValueComparison | None,
 ) -> Assessment:
-    counted, name = to_query_property(prop, comparison, log), comparison.operation
+    counted = to_query_property(prop, comparison, log)
+    name = comparison.operation
     states = log.classify(name, evaluation.asked, evaluation.returned)
     if comparison.values is None:
         count, initial = (parse_like(it and it.count, 0) for it in (comparison, baseline))

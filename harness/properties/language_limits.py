@@ -57,9 +57,11 @@ def reject_expressions(
             if braced.match(match[1]) and not GENERATED_PLACEHOLDER.fullmatch(match[0])
         ]
         if expressions:
-            expression, literal = expressions[0], f"{{{expressions[0]}}}"
+            expression = expressions[0]
+            literal = f"{{{expressions[0]}}}"
         elif position[-1] == "expect" and (_ARITHMETIC.fullmatch(text) or bare.match(text)):
-            expression, literal = repr(text), f"{{equals: {text!r}}}"
+            expression = repr(text)
+            literal = f"{{equals: {text!r}}}"
         else:
             continue
         message = (
@@ -71,7 +73,8 @@ def reject_expressions(
 
 def add_python_hint(error: OptionError) -> OptionError:
     """Return `error`, with a pointer to Python if the plan may ask for more than YAML offers."""
-    path, code = error.path, error.code
+    path = error.path
+    code = error.code
     is_in_request = path[:1] == ("properties",) or path[:2] == ("workload", "operations")
     is_beyond_language = code is OptionCode.UNKNOWN_KEY or (
         "expect" in path

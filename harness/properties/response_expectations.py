@@ -97,7 +97,7 @@ def _may_mean_status(request: ServiceRequest, expect: Any) -> bool:
         return False
     if request.kind is RequestKind.RUN:
         return str(expect) == "0"
-    values = [*expect.values()] if isinstance(expect, Mapping) else expect
+    values = list(expect.values()) if isinstance(expect, Mapping) else expect
     values = values if values and isinstance(values, list) else [expect]
     return request.kind is RequestKind.HTTP and all(_STATUS.fullmatch(str(it)) for it in values)
 
@@ -200,7 +200,8 @@ def _assess(
         return _ANY_TEXT
     assessment = assess_response(request, answer, expect)
     if answer.path_missing and assessment.if_shape_known:
-        path, with_default = request.value_path, f"not_null({request.value_path}, '')"
+        path = request.value_path
+        with_default = f"not_null({request.value_path}, '')"
         remedy = (
             "If the path is right, add "
             f"`fail_if: {{path: {json.dumps(path)}, equals: null}}` to allow such a response, or "
@@ -222,11 +223,14 @@ def _question_declared_absence(
 ) -> Assessment | None:
     """Ask whether a key that describes an absent value is also meant to allow it."""
     if request.on_no_rows and response and response.rows == []:
-        key, replacement = "on_no_rows", "`on_no_rows: fail`"
+        key = "on_no_rows"
+        replacement = "`on_no_rows: fail`"
     elif answer.not_found and response and response.status in request.not_found_on:
-        key, replacement = "not_found_on", f"`fail_on: {response.status}`"
+        key = "not_found_on"
+        replacement = f"`fail_on: {response.status}`"
     elif answer.not_found and request.not_found_if:
-        key, replacement = "not_found_if", "`fail_if`"
+        key = "not_found_if"
+        replacement = "`fail_if`"
     else:
         return None
     return ambiguous_result(

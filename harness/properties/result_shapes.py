@@ -178,16 +178,21 @@ def find_matching_path(
     >>> find_matching_path({"state": "ok", "total": 99}, [100], wants_list=False)
     'total'
     """
-    wanted, best, best_matches = set(map(equality_key, examples)), None, -1
+    wanted = set(map(equality_key, examples))
+    best = None
+    best_matches = -1
     for path, value in _walk_paths(document, prefix):
         is_list = isinstance(value, list)
         if is_list and not wants_list and len(value) == 1 and path.count("[*]") == 1:
-            path, value, is_list = path.replace("[*]", "[0]"), value[0], False
+            path = path.replace("[*]", "[0]")
+            value = value[0]
+            is_list = False
         values = value if is_list else [value]
         if path != prefix and is_list == wants_list and are_comparable(values, examples):
             matches = len(wanted.intersection(map(equality_key, values)))
             if matches > best_matches and (matches or not path.startswith("keys(")):
-                best, best_matches = path, matches
+                best = path
+                best_matches = matches
     return best
 
 
@@ -197,13 +202,13 @@ def _walk_paths(value: Any, path: str, depth: int = 0) -> Iterator[tuple[str, An
     if depth == _MAX_SEARCH_DEPTH:
         return
     if isinstance(value, dict):
-        for name in [*value][:_MAX_SEARCHED_KEYS]:
+        for name in list(value)[:_MAX_SEARCHED_KEYS]:
             yield from _walk_paths(value[name], append_key(path, name), depth + 1)
-        yield f"keys({path or '@'})", [*value]
+        yield f"keys({path or '@'})", list(value)
     elif isinstance(value, list) and value:
         projection = path if "[*]" in path else f"{path}[*]"
         if isinstance(value[0], dict):
-            for name in [*value[0]][:_MAX_SEARCHED_KEYS]:
+            for name in list(value[0])[:_MAX_SEARCHED_KEYS]:
                 column = [item[name] for item in value if isinstance(item, dict) and name in item]
                 yield from _walk_paths(column, append_key(projection, name), depth + 1)
         elif isinstance(value[0], list):

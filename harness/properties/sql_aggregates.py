@@ -28,7 +28,8 @@ def returns_one_aggregate(statement: str) -> bool:
     select = re.search(r"\bselect\b(.*?)(\bfrom\b|\bwhere\b|$)", text, re.DOTALL)
     if select is None or _CHANGES_ROW_COUNT.search(text):
         return False
-    columns, has_source = select[1], bool(select[2])
+    columns = select[1]
+    has_source = bool(select[2])
     return bool(_AGGREGATE.search(columns)) or (not has_source and "exists" in columns)
 
 

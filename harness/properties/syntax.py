@@ -216,7 +216,8 @@ class PropertyQuery(StubQuery):
         """Return why `expect` cannot tell a missing Redis key from an existing one, or None."""
         if not self.redis or self.value_path or self.not_found_if:
             return None
-        command, expect = str(self.redis[0]).upper(), self.expect
+        command = str(self.redis[0]).upper()
+        expect = self.expect
         if isinstance(expect, Emptiness) and command in _MISSING_KEY_REPLIES:
             reply = _MISSING_KEY_REPLIES[command]
             present = "string" if command == "TYPE" else "{min: 1}" if reply == 0 else "{min: -1}"
@@ -430,7 +431,8 @@ def parse_properties(
     Raises:
         OptionErrors: With paths that start with the index of the property.
     """
-    properties, errors = list[Property](), list[OptionError]()
+    properties = list[Property]()
+    errors = list[OptionError]()
     for index, entry in enumerate(entries):
         with collect_errors(errors, index):
             options = convert_options(PropertyOptions, entry)
@@ -520,8 +522,9 @@ def _check_references(
 
     If `request` is a list, `position` has the index of the request with the expectation.
     """
-    kind, expect = parsed.kind.value, parsed.expect
-    in_request = [*_find_references(request, (kind,))]
+    kind = parsed.kind.value
+    expect = parsed.expect
+    in_request = list(_find_references(request, (kind,)))
     for path, name, _ in in_request:
         if parsed.kind is PropertyKind.ALWAYS:
             message = "only an `eventually` query can refer to the fields of an operation"

@@ -227,7 +227,8 @@ class EventuallyMonitor(PropertyMonitor):
             interval = now - self._failing_since
             deadline = self._failing_since + self._property.within
         elif self._holding_since is not None:
-            interval, deadline = self._property.settle, self._holding_since + self._property.settle
+            interval = self._property.settle
+            deadline = self._holding_since + self._property.settle
             if self._last_asked <= self._holding_since:
                 # An early second poll tells an immediate loss from a later expiry.
                 deadline = min(deadline, self._holding_since + LIVE_SETTLE)
@@ -244,7 +245,8 @@ class EventuallyMonitor(PropertyMonitor):
         """
         if self.conclusion and not self.has_passed:
             return False
-        self.conclusion, self._last_asked = None, evaluation.asked
+        self.conclusion = None
+        self._last_asked = evaluation.asked
         if self._started is None:
             self._started = self._first_asked = evaluation.asked
         assessment = assessment.resolve(is_shape_known=self._is_shape_known)
@@ -289,7 +291,8 @@ class EventuallyMonitor(PropertyMonitor):
         Returns whether to record the evaluation in the history, which is so if it shows progress or
         ends the polling.
         """
-        is_relapse, self._holding_since = self._holding_since is not None, None
+        is_relapse = self._holding_since is not None
+        self._holding_since = None
         self._relapses += is_relapse
         self._timeout = progress_timeout(self._property, assessment)
         if is_relapse and self._relapses == 1:
@@ -297,7 +300,8 @@ class EventuallyMonitor(PropertyMonitor):
         is_progress = is_relapse or assessment.distance < self._min_distance
         if is_progress or self._last_progress is None:
             is_progress = True
-            self._last_progress, self._min_distance = evaluation.returned, assessment.distance
+            self._last_progress = evaluation.returned
+            self._min_distance = assessment.distance
         elif evaluation.asked - self._last_progress >= self._timeout:
             self.conclusion = PropertyConclusion(assessment, evaluation)
             return True

@@ -35,11 +35,15 @@ from weaklink.harness.protocols.labels import mask_identifiers
 T = TypeVar("T")
 _Method = Any  # An instance of a class in `pamqp.commands`. Its `name` determines its fields.
 
-NACK, CHANNEL_CLOSED = "nack", "channel-closed"
+NACK = "nack"
+CHANNEL_CLOSED = "channel-closed"
 _GREETINGS = (b"AMQP\x00\x00\x09\x01", b"AMQP\x01\x01\x00\x09")  # RabbitMQ takes 0-9 as 0-9-1.
 _FRAME_HEADER = struct.Struct(">BHI")  # The type, the channel, and the size of the payload.
 _BODY_SIZE = struct.Struct(">11xQ")  # Its place in a content header frame.
-_METHOD, _CONTENT_HEADER, _CONTENT_BODY, _HEARTBEAT = 1, 2, 3, 8
+_METHOD = 1
+_CONTENT_HEADER = 2
+_CONTENT_BODY = 3
+_HEARTBEAT = 8
 _FRAMES_PER_SIZE_CHECK = 1024
 _UNKNOWN_TAG = (1 << 63) - 1
 _TIMEOUT_TEXT = (
@@ -118,7 +122,8 @@ class AmqpDecoder(Decoder):
         from pamqp import commands, frame
 
         super().__init__(client, server, observer)
-        self._codec, self._basic = frame, commands.Basic
+        self._codec = frame
+        self._basic = commands.Basic
         self._channels = defaultdict[int, _Channel](_Channel)
         self._is_renumbering = False
 
@@ -187,7 +192,8 @@ class AmqpDecoder(Decoder):
                 del self._channels[number]
         elif method.name == "Basic.Publish":
             if self._report_publish(channel, method):
-                channel.dropped, self._is_renumbering = _Content(), True
+                channel.dropped = _Content()
+                self._is_renumbering = True
                 self.client.drop(size)
                 return
         elif method.name in ("Basic.Ack", "Basic.Nack", "Basic.Reject"):
@@ -268,7 +274,8 @@ class AmqpDecoder(Decoder):
     # From the server
 
     def _on_server_method(self, number: int, method: _Method, size: int) -> None:
-        channel, is_changed = self._channels[number], False
+        channel = self._channels[number]
+        is_changed = False
         answered: list[Request] = []
         status = ""
         match method.name:
@@ -277,7 +284,8 @@ class AmqpDecoder(Decoder):
                 answered = [publish.request for publish in confirmed]
                 status = NACK if method.name == "Basic.Nack" else ""
                 if confirmed and channel.client_tag != channel.server_tag:
-                    method.delivery_tag, is_changed = confirmed[-1].client_tag, True
+                    method.delivery_tag = confirmed[-1].client_tag
+                    is_changed = True
             case "Channel.Close":
                 channel.is_closing, status = True, str(method.reply_code)
                 answered = [channel.calls.popleft().request] if channel.calls else []

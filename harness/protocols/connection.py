@@ -82,7 +82,9 @@ class DecodedConnection:
 
     def stop_decoding(self, reason: str) -> None:
         """Forward the withheld bytes, and all later ones, without decoding them."""
-        self.decoder, self.stop_reason, self._readers = None, reason, {}
+        self.decoder = None
+        self.stop_reason = reason
+        self._readers = {}
         for stream in (self._client, self._server):
             if stream.buffer:
                 data = bytes(stream.buffer)
@@ -99,7 +101,8 @@ class DecodedConnection:
             self.stop_decoding(f"a {name} message cannot be parsed ({type(error).__name__})")
 
     def _detect_protocol(self) -> None:
-        client, server = self._client, self._server
+        client = self._client
+        server = self._server
         prefixes = bytes(client.buffer), bytes(server.buffer)
         needs_more = False
         for decoder_type in DECODERS:

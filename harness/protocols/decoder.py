@@ -136,11 +136,13 @@ class Stream:
         if data := bytes(buffer if size >= len(buffer) else buffer[:size]):
             del buffer[:size]
             self._send(data)
-        self._remaining, self._is_dropping = size - len(data), False
+        self._remaining = size - len(data)
+        self._is_dropping = False
 
     def drop(self, size: int) -> None:
         """Discard the next `size` bytes, under the same rules as `forward`."""
-        self._remaining, self._is_dropping = max(0, size - len(self.buffer)), True
+        self._remaining = max(0, size - len(self.buffer))
+        self._is_dropping = True
         del self.buffer[:size]
 
     def inject(self, data: bytes) -> None:
@@ -212,7 +214,9 @@ class Decoder(ABC):
     shared: SharedTable
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
-        self.client, self.server, self.observer = client, server, observer
+        self.client = client
+        self.server = server
+        self.observer = observer
 
     @staticmethod
     @abstractmethod

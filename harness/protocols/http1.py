@@ -82,15 +82,19 @@ class Http1Decoder(Decoder):
 
     def read_client(self) -> Reader:
         """Report each request before its first byte is forwarded."""
-        client, buffer = self.client, self.client.buffer
+        client = self.client
+        buffer = self.client.buffer
         while len(self._pending) < MAX_TABLE_SIZE:
             yield 1
             head = _REQUEST_HEAD.match(buffer) or (
                 yield from _await_head(client, _REQUEST_HEAD, _REQUEST_START)
             )
-            method, target, size = head[1].decode(), head[2].decode(errors="replace"), head.end()
+            method = head[1].decode()
+            target = head[2].decode(errors="replace")
+            size = head.end()
             headers = _parse_headers(head[0])
-            length, body = _find_body_length(headers, default=0), b""
+            length = _find_body_length(headers, default=0)
+            body = b""
             expects_continue = length != 0 and b"expect" in headers
             if length and not expects_continue and b"/json" in headers.get(b"content-type", b""):
                 body = yield from _peek_body(buffer, size, length, target)
@@ -111,7 +115,9 @@ class Http1Decoder(Decoder):
 
     def read_server(self) -> Reader:
         """Report each final response before its first byte is forwarded."""
-        server, buffer, pending = self.server, self.server.buffer, self._pending
+        server = self.server
+        buffer = self.server.buffer
+        pending = self._pending
         while True:
             yield 1
             if self._rejection and not pending:
@@ -202,7 +208,8 @@ def _await_head(
     stream: Stream, whole: re.Pattern[bytes], start: re.Pattern[bytes]
 ) -> Generator[int, None, re.Match[bytes]]:
     """Wait for the rest of a head. Give up early on other data, for which the peer may wait."""
-    buffer, searched = stream.buffer, 0
+    buffer = stream.buffer
+    searched = 0
     while buffer[0] in b"\r\n":
         stream.forward(len(buffer) - len(buffer.lstrip(b"\r\n")))
         yield 1
@@ -239,7 +246,8 @@ def _peek_body(
         while _CHUNK_SIZE_START.fullmatch(buffer, start):
             yield len(buffer) + 1
         if line := _CHUNK_SIZE.match(buffer, start):
-            start, length = line.end(), int(line[1], 16)
+            start = line.end()
+            length = int(line[1], 16)
     if not 0 < length <= MAX_PREFIX_BYTES:
         return b""
     yield start + length
@@ -262,7 +270,8 @@ def _pass_chunks(buffer: bytearray, offset: int, consume: Callable[[int], None])
     searched = line.end() - 1
     while not (end := _EMPTY_LINE.search(buffer, searched)):
         consume(offset)
-        offset, searched = 0, max(0, len(buffer) - 2)
+        offset = 0
+        searched = max(0, len(buffer) - 2)
         yield len(buffer) + 1
     consume(end.end())
 

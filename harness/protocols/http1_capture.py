@@ -39,7 +39,8 @@ class ResponseDigest:
 
     def __init__(self, method: str) -> None:
         self.has_ended = self._is_complete = False
-        self._status, self._hash = 0, hashlib.sha256()
+        self._status = 0
+        self._hash = hashlib.sha256()
         self._parser = h11.Connection(h11.CLIENT, MAX_BUFFER_BYTES)
         self._parser.send(h11.Request(method=method, target="/", headers=[("host", "server")]))
 

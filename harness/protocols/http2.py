@@ -39,13 +39,24 @@ if TYPE_CHECKING:
     import hpack
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-_DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PUSH_PROMISE = 0, 1, 3, 4, 5
-_WINDOW_UPDATE, _CONTINUATION = 8, 9
-_END_STREAM, _ACK, _END_HEADERS, _PADDED, _PRIORITY = 0x1, 0x1, 0x4, 0x8, 0x20
+_DATA = 0
+_HEADERS = 1
+_RST_STREAM = 3
+_SETTINGS = 4
+_PUSH_PROMISE = 5
+_WINDOW_UPDATE = 8
+_CONTINUATION = 9
+_END_STREAM = 0x1
+_ACK = 0x1
+_END_HEADERS = 0x4
+_PADDED = 0x8
+_PRIORITY = 0x20
 _NO_ERROR = bytes(4)
 _FRAME_HEADER = struct.Struct("!IBI")  # The length shares the first field with the type.
 _MAX_PAYLOAD_BYTES = 1 << 14  # Every peer accepts this much.
-_HEADER_TABLE_SIZE_SETTING, _DEFAULT_HEADER_TABLE_BYTES, _MAX_HEADER_TABLE_BYTES = 1, 4096, 1 << 24
+_HEADER_TABLE_SIZE_SETTING = 1
+_DEFAULT_HEADER_TABLE_BYTES = 4096
+_MAX_HEADER_TABLE_BYTES = 1 << 24
 _MALFORMED = "an HTTP/2 frame is malformed"
 _GRPC_ERRORS = {"unavailable": ErrorScope.PERIOD}
 _GRPC_CONTENT_TYPE = re.compile(rb"application/grpc($|[+;])")
@@ -92,7 +103,8 @@ class Http2Decoder(Decoder):
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
         super().__init__(client, server, observer)
-        self._client_table, self._server_table = _make_header_decoder(), _make_header_decoder()
+        self._client_table = _make_header_decoder()
+        self._server_table = _make_header_decoder()
         self._server_table_limit = _DEFAULT_HEADER_TABLE_BYTES
         self._last_stream_id = self._unacknowledged_settings = 0
         self._unanswered: dict[int, Request] = {}
@@ -170,7 +182,8 @@ class Http2Decoder(Decoder):
 
         A streaming client may wait for the response, so it gets it at once, followed by a reset.
         """
-        stream_id, is_grpc = frame.stream_id, error in _GRPC_ERRORS
+        stream_id = frame.stream_id
+        is_grpc = error in _GRPC_ERRORS
         status = 200 if is_grpc else int(error)
         headers = {
             ":status": str(status),
@@ -222,7 +235,8 @@ class Http2Decoder(Decoder):
 
 
 def _describe_stream(headers: Headers) -> Request:
-    method, target = headers[b":method"], headers.get(b":path") or headers[b":authority"]
+    method = headers[b":method"]
+    target = headers.get(b":path") or headers[b":authority"]
     if not method.isalpha():
         raise UndecodableError(_MALFORMED)
     request = describe_request(method.decode(), target.decode(errors="replace"), headers)
@@ -259,7 +273,9 @@ def _peek_frame(buffer: bytearray, table: hpack.Decoder) -> Generator[int, None,
     first = last = _parse_frame_header(buffer, 0)
     if first.type not in (_HEADERS, _PUSH_PROMISE):
         return first
-    start, end, padding = _FRAME_HEADER.size, first.size, 0
+    start = _FRAME_HEADER.size
+    end = first.size
+    padding = 0
     yield end
     if first.flags & _PADDED:
         start, padding = start + 1, buffer[start]
@@ -286,12 +302,16 @@ def _parse_frame_header(buffer: bytearray, offset: int) -> _Frame:
 
 def _encode_without_table(frame: _Frame) -> bytes:
     block = _encode_table_size(0) + _encode_literals(frame.fields)
-    frame_type, flags, output = _HEADERS, frame.flags & _END_STREAM, b""
+    frame_type = _HEADERS
+    flags = frame.flags & _END_STREAM
+    output = b""
     while block:
-        payload, block = block[:_MAX_PAYLOAD_BYTES], block[_MAX_PAYLOAD_BYTES:]
+        payload = block[:_MAX_PAYLOAD_BYTES]
+        block = block[_MAX_PAYLOAD_BYTES:]
         flags |= 0 if block else _END_HEADERS
         output += _InjectedFrame(frame_type, flags, frame.stream_id, payload).encode()
-        frame_type, flags = _CONTINUATION, 0
+        frame_type = _CONTINUATION
+        flags = 0
     return output
 
 

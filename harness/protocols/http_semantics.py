@@ -53,7 +53,8 @@ def describe_request(method: str, target: str, headers: Headers, json_body: byte
     path, _, query = target.partition("?")
     if path[:1] != "/":
         path = _ORIGIN.sub("", path) or "/"
-    label, is_read = f"{method} {mask_identifiers(path)}", method in _READ_METHODS
+    label = f"{method} {mask_identifiers(path)}"
+    is_read = method in _READ_METHODS
     if aws_target := headers.get(b"x-amz-target"):
         label += " " + mask_identifiers(aws_target.decode("latin-1").rpartition(".")[2].strip())
     elif (query or json_body) and (operations := find_graphql_operations(query, json_body)):

@@ -32,8 +32,12 @@ _Document = Mapping[str, Any]
 
 _READ_ONLY = "read-only"
 _HEADER = struct.Struct("<IIIII")  # The length, ID, request's ID, opcode and flags.
-_OP_REPLY, _OP_QUERY, _OP_COMPRESSED, _OP_MSG = 1, 2004, 2012, 2013
-_HAS_CHECKSUM, _MORE_TO_COME = 1, 2
+_OP_REPLY = 1
+_OP_QUERY = 2004
+_OP_COMPRESSED = 2012
+_OP_MSG = 2013
+_HAS_CHECKSUM = 1
+_MORE_TO_COME = 2
 _FIRST_HEADER = re.compile(rb"..\0\0....\0{4}[\xd4\xdd]\x07\0\0", re.DOTALL)
 _EXAMPLE_HEADER = _HEADER.pack(0, 0, 0, _OP_MSG, 0)
 _FIRST_FIELD = re.compile(rb"....(?:\x02(\w+)\0....([^\0]*)|.(\w+))\0", re.DOTALL)
@@ -114,7 +118,8 @@ class MongoDecoder(Decoder):
 
     def _make_request(self, message: _MongoMessage, transaction: str) -> Request:
         name = next(iter(message.body), "").lower()
-        label, kind = _label_command(message.body), _classify_command(name, message)
+        label = _label_command(message.body)
+        kind = _classify_command(name, message)
         if name == _COMMIT:
             label += f" of {write}" if (write := self.shared.get(transaction)) else ""
         elif transaction and kind is StepKind.WRITE:
@@ -172,7 +177,8 @@ class MongoDecoder(Decoder):
             self.server.forward(message.size)
 
     def _start_reply(self, awaited: _AwaitedReply, message: _MongoMessage) -> None:
-        request, body = awaited.request, message.body if message.is_complete else {}
+        request = awaited.request
+        body = message.body if message.is_complete else {}
         if "setName" in body:
             self._topology_version = body.get("topologyVersion")
         if message.has_more_to_come and request.kind is not StepKind.SETUP:  # An exhaust cursor.

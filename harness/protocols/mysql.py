@@ -41,13 +41,23 @@ from weaklink.harness.protocols.sql import (
 
 _MAX_PAYLOAD = 0xFFFFFF  # A packet of this size is continued by the next.
 _REPLY_PREFIX_BYTES = 24  # This includes the status of any OK packet.
-_OK, _LOCAL_FILE, _EOF, _ERROR = 0, 0xFB, 0xFE, 0xFF
+_OK = 0
+_LOCAL_FILE = 0xFB
+_EOF = 0xFE
+_ERROR = 0xFF
 _PROGRESS_REPORT, _LATEST_STATEMENT = b"\xff" * 3, b"\xff" * 4  # MariaDB's extensions.
 # Capabilities.
-_COMPRESSION, _PROTOCOL_41, _TLS = 1 << 5 | 1 << 26, 1 << 9, 1 << 11
-_DEPRECATE_EOF, _QUERY_ATTRIBUTES = 1 << 24, 1 << 27
+_COMPRESSION = 1 << 5 | 1 << 26
+_PROTOCOL_41 = 1 << 9
+_TLS = 1 << 11
+_DEPRECATE_EOF = 1 << 24
+_QUERY_ATTRIBUTES = 1 << 27
 # Status flags.
-_IN_TRANSACTION, _AUTOCOMMIT, _MORE_RESULTS, _HAS_CURSOR, _NO_BACKSLASHES = 1, 2, 8, 64, 512
+_IN_TRANSACTION = 1
+_AUTOCOMMIT = 2
+_MORE_RESULTS = 8
+_HAS_CURSOR = 64
+_NO_BACKSLASHES = 512
 _VALUE_SIZES = {1: 1, 2: 2, 3: 4, 4: 4, 5: 8, 6: 0, 8: 8, 9: 4, 13: 2}  # Other types have a length.
 _ERROR_PACKETS = {
     DEADLOCK: struct.pack("<BH", _ERROR, 1213)
@@ -131,7 +141,8 @@ class MysqlDecoder(Decoder):
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
         super().__init__(client, server, observer)
-        self._session, self._quoting = SqlSession(is_mysql=True), Quoting.MYSQL
+        self._session = SqlSession(is_mysql=True)
+        self._quoting = Quoting.MYSQL
         self._capabilities = 0
         self._prepared: dict[bytes, _PreparedStatement] = {}
         self._pending = deque[_PendingCommand]()
@@ -152,7 +163,8 @@ class MysqlDecoder(Decoder):
         self._expect_setup(_Com.CHANGE_USER, self._parse_authentication)
         while True:
             yield 4
-            size, error = int.from_bytes(buffer[:3], "little"), ""
+            size = int.from_bytes(buffer[:3], "little")
+            error = ""
             if buffer[3] or self._is_sending_file:  # Only packet 0 starts a command.
                 self._is_sending_file &= size > 0
             else:
@@ -297,8 +309,10 @@ class MysqlDecoder(Decoder):
 
     def _restore_types(self, payload: bytes, prepared: _PreparedStatement) -> None:
         """Add the types from a rejected execution, since a client may send them only once."""
-        types, prepared.rejected = self._locate_types(prepared.rejected, prepared).types, b""
-        buffer, place = self.client.buffer, self._locate_types(payload, prepared)
+        types = self._locate_types(prepared.rejected, prepared).types
+        prepared.rejected = b""
+        buffer = self.client.buffer
+        place = self._locate_types(payload, prepared)
         size = int.from_bytes(buffer[:3], "little") + len(types)
         if not types or place.types:
             return
@@ -310,7 +324,8 @@ class MysqlDecoder(Decoder):
         buffer[4 + place.offset : 4 + place.offset] = types
 
     def _locate_types(self, payload: bytes, prepared: _PreparedStatement) -> _ParameterTypes:
-        count, offset = prepared.parameter_count, 10
+        count = prepared.parameter_count
+        offset = 10
         if has_names := bool(count and self._capabilities & _QUERY_ATTRIBUTES):
             count, offset = _read_integer(payload, offset)
         offset += (count + 7) // 8  # The bitmap of NULLs.
@@ -326,7 +341,9 @@ class MysqlDecoder(Decoder):
     # Replies
 
     def _forward_reply(self, parser: _ReplyParser) -> Reader:
-        buffer, start, is_continued = self.server.buffer, 0, False
+        buffer = self.server.buffer
+        start = 0
+        is_continued = False
         next(parser)
         while True:
             size = int.from_bytes(buffer[start : start + 3], "little")
@@ -376,20 +393,23 @@ class MysqlDecoder(Decoder):
         packet = yield
         key, columns, prepared.parameter_count = struct.unpack_from("<x4sHH", packet)
         self._prepared[key] = prepared
-        has_metadata, has_eof = packet[12:] != b"\0", not self._capabilities & _DEPRECATE_EOF
+        has_metadata = packet[12:] != b"\0"
+        has_eof = not self._capabilities & _DEPRECATE_EOF
         for count in filter(None, (prepared.parameter_count, columns)):
             for _ in range(count * has_metadata + has_eof):
                 yield
 
     def _parse_results(self) -> _ReplyParser:
-        statements, status = iter(self._pending[0].statements), _MORE_RESULTS
+        statements = iter(self._pending[0].statements)
+        status = _MORE_RESULTS
         while status & _MORE_RESULTS:
             statement, packet = next(statements, UNKNOWN_STATEMENTS[0]), (yield)
             if packet[0] == _LOCAL_FILE:
                 self._is_sending_file = True
                 packet = yield
             if packet[0] in (_OK, _EOF):
-                status, is_empty = self._read_status(packet), statement.modifies and not packet[1]
+                status = self._read_status(packet)
+                is_empty = statement.modifies and not packet[1]
             else:
                 status, is_empty = yield from self._parse_result_set(packet)
             if is_empty and statement.verb != "CALL":
@@ -461,7 +481,8 @@ def _skip_string(data: bytes, offset: int) -> int:
 def _skip_attributes(query: bytes) -> int:
     """Return the offset of the SQL in a query that starts with attributes, such as a trace ID."""
     count, offset = _read_integer(query, 1)
-    nulls, types = offset + 1, []
+    nulls = offset + 1
+    types = []
     offset = nulls + (count + 7) // 8 + bool(count)
     for index in range(count):
         if not query[nulls + index // 8] >> index % 8 & 1:

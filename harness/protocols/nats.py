@@ -33,11 +33,13 @@ MAX_INBOXES = 1 << 13  # Many requests never get a reply, so the oldest are forg
 _MAX_SUBJECT_BYTES = 4096  # The server's default limit for a whole control line.
 _MALFORMED = "a NATS message is malformed, or is not part of the client protocol"
 _TLS_HANDSHAKE = 0x16
-_ACK_PREFIX, _FLOW_CONTROL_PREFIX = "$JS.ACK.", "$JS.FC."
+_ACK_PREFIX = "$JS.ACK."
+_FLOW_CONTROL_PREFIX = "$JS.FC."
 _ACK_TYPE = re.compile(rb"-NAK|\+TERM|\+WPI|\+NXT")  # Other than +ACK, which may be left out.
 _MIN_LONG_ACK_TOKENS = 11  # The longer form has a domain and an account before the stream.
 _STATUS = re.compile(rb"NATS/1\.0 (\d{3})")
-_HEARTBEAT, _EMPTY_STATUSES = "100", ("404", "408", "409")
+_HEARTBEAT = "100"
+_EMPTY_STATUSES = ("404", "408", "409")
 
 _API = r"\$JS\.(?:[^.]+\.)?API\."
 _READ = re.compile(rf"{_API}(INFO|DIRECT|\w+\.(INFO|NAMES|LIST|MSG\.GET|MSG\.NEXT))\b")
@@ -143,7 +145,8 @@ class NatsDecoder(Decoder):
 def _peek_line(stream: Stream) -> Generator[int, None, tuple[bytes, list[bytes], int]]:
     """Wait for a control line, and return its verb, its arguments and its size."""
     yield 1
-    buffer, searched = stream.buffer, 0
+    buffer = stream.buffer
+    searched = 0
     if buffer[0] == _TLS_HANDSHAKE:
         raise UndecodableError("NATS is encrypted; turn TLS off in the server and the client")
     if not (buffer[:1].isalpha() or buffer[0] in b"+-"):
@@ -160,7 +163,8 @@ def _parse_message(arguments: list[bytes], line_size: int, *, has_headers: bool)
     headers_size = int(arguments.pop()) if has_headers else 0
     if not 0 <= headers_size <= size or len(arguments) not in (1, 2):
         raise UndecodableError(_MALFORMED)
-    subject, inbox = _decode_subject(arguments[0]), _decode_subject(b"".join(arguments[1:]))
+    subject = _decode_subject(arguments[0])
+    inbox = _decode_subject(b"".join(arguments[1:]))
     return _MessageLine(subject, inbox, line_size + headers_size, line_size + size + len("\r\n"))
 
 

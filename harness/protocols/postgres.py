@@ -44,8 +44,10 @@ from weaklink.harness.protocols.sql import (
 )
 
 _HEADER = struct.Struct("!cI")
-_HEADER, _NUMERIC_HEADER = struct.Struct("!cI"), struct.Struct("!BI")
-_VERSION_3, _CANCEL_REQUEST = b"\0\3\0", b"\x04\xd2\x16\x2e"
+_HEADER = struct.Struct("!cI")
+_NUMERIC_HEADER = struct.Struct("!BI")
+_VERSION_3 = b"\0\3\0"
+_CANCEL_REQUEST = b"\x04\xd2\x16\x2e"
 _ENCRYPTION_REQUESTS = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _MAX_NAME_BYTES = 63  # The server ignores the rest of a statement's or portal's name.
 _MALFORMED = "a PostgreSQL message is malformed"
@@ -82,7 +84,8 @@ class _PendingReply(Struct):
     completed: int = 0
 
 
-_SYNC, _SYNC_AFTER_COPY = _PendingReply(None), _PendingReply(None)
+_SYNC = _PendingReply(None)
+_SYNC_AFTER_COPY = _PendingReply(None)
 _ACKNOWLEDGMENT = _PendingReply(None, ends_with_ready=False)  # Of Parse, Bind or Close.
 _OWN_NAME = b"weaklink"  # Of the statement and the portal that a decoder adds.
 _HIDDEN = _PendingReply(None, ends_with_ready=False, is_hidden=True)
@@ -102,7 +105,8 @@ class PostgresDecoder(Decoder):
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
         super().__init__(client, server, observer)
-        self._session, self._quoting = SqlSession(is_mysql=False), Quoting.POSTGRES
+        self._session = SqlSession(is_mysql=False)
+        self._quoting = Quoting.POSTGRES
         self._statements: dict[bytes, Sequence[SqlStatement]] = {}
         self._portals: dict[bytes, Sequence[SqlStatement]] = {}
         self._pending = deque[_PendingReply]()
@@ -123,7 +127,8 @@ class PostgresDecoder(Decoder):
 
     def read_client(self) -> Reader:
         """Decode the startup messages, which have no type, and then the requests."""
-        buffer, is_started = self.client.buffer, False
+        buffer = self.client.buffer
+        is_started = False
         while not is_started:
             yield 8
             if (size := int.from_bytes(buffer[:4])) < 8:
@@ -176,7 +181,8 @@ class PostgresDecoder(Decoder):
         if start:
             self.client.forward(start)
         self._query_isolation(0)
-        size, request = end - start, self._session.describe(statements)
+        size = end - start
+        request = self._session.describe(statements)
         error = self.observer.on_request(request)
         self._session.is_demoted |= error == READ_ONLY
         if error in _ERROR_FIELDS:
@@ -316,7 +322,8 @@ class PostgresDecoder(Decoder):
         return self._end_replies(end) if self._replying and not self._pending else 0
 
     def _on_row(self, start: int, end: int) -> int:
-        reply, buffer = self._pending[0], self.server.buffer
+        reply = self._pending[0]
+        buffer = self.server.buffer
         if reply.is_hidden:
             if self._session.default_isolation:  # Otherwise, the client has changed it meanwhile.
                 level = buffer[start:end].decode("latin-1")
@@ -333,7 +340,8 @@ class PostgresDecoder(Decoder):
     def _on_completion(self, start: int, end: int) -> int:
         if self._pending[0].is_hidden:
             return self._on_acknowledgment(start, end)
-        reply, tag = self._pending[0], self.server.buffer[start + 5 : end]
+        reply = self._pending[0]
+        tag = self.server.buffer[start + 5 : end]
         is_empty = tag.endswith(b" 0\0") or (self._has_null_row and tag == b"SELECT 1\0")
         self._has_null_row = False
         if reply.completed < len(reply.statements):
@@ -350,7 +358,8 @@ class PostgresDecoder(Decoder):
         return 0 if self._pending else self._end_replies(end)
 
     def _on_error(self, start: int, end: int) -> int:
-        fields, pending = self.server.buffer[start + 5 : end], self._pending
+        fields = self.server.buffer[start + 5 : end]
+        pending = self._pending
         while pending and (pending[0] is _ACKNOWLEDGMENT or pending[0] is _HIDDEN):
             pending.popleft()
         if not pending:
@@ -447,14 +456,17 @@ def _may_escape_read_only(statements: Sequence[SqlStatement]) -> bool:
 
 def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) -> Reader:
     """Call each message's handler once its prefix has arrived, and forward in large pieces."""
-    buffer, start = stream.buffer, 0
+    buffer = stream.buffer
+    start = 0
     while True:
-        needed, available = _HEADER.size, len(buffer) - start
+        needed = _HEADER.size
+        available = len(buffer) - start
         if available >= needed:
             kind, length = _HEADER.unpack_from(buffer, start)
             if length < 4 or kind not in handlers:
                 raise UndecodableError(_MALFORMED)
-            handler, end = handlers[kind], start + 1 + length
+            handler = handlers[kind]
+            end = start + 1 + length
             if not handler or available > length or available >= MAX_PREFIX_BYTES:
                 start = end - ((handler and handler(start, end)) or 0)
                 continue

@@ -47,7 +47,8 @@ _TYPES, _STRINGS, _LISTS, _MAPS = b"$*+-:_,#(=!~>%|", b"$=!", b"*~>", b"%|"
 _ARRAY, _PUSH, _ATTRIBUTES, _ERROR = b"*>|-"
 _NIL = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
 _EMPTY = (*_NIL, b"*0\r\n", b"~0\r\n", b"%0\r\n", b"-NOSCRIPT")
-_UNKNOWN_COMMAND, _DISCARD = b"*1\r\n$8\r\nWEAKLINK\r\n", b"*1\r\n$7\r\nDISCARD\r\n"
+_UNKNOWN_COMMAND = b"*1\r\n$8\r\nWEAKLINK\r\n"
+_DISCARD = b"*1\r\n$7\r\nDISCARD\r\n"
 _MESSAGES = {
     READ_ONLY: b"READONLY You can't write against a read only replica.",
     LOADING: b"LOADING Redis is loading the dataset in memory",
@@ -160,7 +161,8 @@ class RedisDecoder(Decoder):
         self._check_decodable(name, head.words)
         command = describe_command(name, head.words, self.shared)
         pending = _PendingCommand(name, None, len(head.words) + head.remaining - 1)
-        transaction, persistent = self._transaction, self.observer.persistent_error
+        transaction = self._transaction
+        persistent = self.observer.persistent_error
         if request := self._make_request(command, pending):
             error = self.observer.on_request(request)
         else:
@@ -222,7 +224,8 @@ class RedisDecoder(Decoder):
         head.end -= size
 
     def read_server(self) -> Reader:
-        server, buffer = self.server, self.server.buffer
+        server = self.server
+        buffer = self.server.buffer
         while True:
             yield 1
             line_end = yield from _read_line(buffer, 0)
@@ -247,21 +250,25 @@ class RedisDecoder(Decoder):
                 self.observer.on_reply_end(request)
 
     def _start_reply(self) -> Request | None:
-        pending, buffer = self._pending.popleft(), self.server.buffer
+        pending = self._pending.popleft()
+        buffer = self.server.buffer
         if pending.name == b"RESET" and buffer[0] != _ERROR:
-            self._subscriptions, self._arrays_are_pushed = {}, False
+            self._subscriptions = {}
+            self._arrays_are_pushed = False
         if request := pending.request:
             is_empty = buffer.startswith(_EMPTY)
             if pending.name in SCRIPTS and buffer.startswith(_NIL):
                 # The script may have written and returned nothing, or it may be an idle poll. As a
                 # separate step, this reply gets its faults without diverting those of the others.
-                request.label, is_empty = f"{request.label} returning nil", False
+                request.label = f"{request.label} returning nil"
+                is_empty = False
             status = code[1].decode() if (code := _ERROR_CODE.match(buffer)) else ""
             self.observer.on_reply(request, status=status, is_empty=is_empty)
         return request
 
     def _start_push(self, words: list[bytes]) -> Request | None:
-        name, is_array = words[0].upper(), self.server.buffer[0] == _ARRAY
+        name = words[0].upper()
+        is_array = self.server.buffer[0] == _ARRAY
         if name in (b"MESSAGE", b"PMESSAGE", b"SMESSAGE"):
             channel = words[2 if name == b"PMESSAGE" else 1]
             delivery = Request(DELIVERY_PREFIX + mask_word(channel), StepKind.WRITE)
@@ -304,10 +311,12 @@ def _read_line(buffer: bytearray, start: int) -> Generator[int, None, int]:
 def _read_array_head(buffer: bytearray) -> Generator[int, None, _ArrayHead]:
     """Read an array's leading scalars, as far as they lie within MAX_PREFIX_BYTES."""
     offset = yield from _read_line(buffer, 0)
-    remaining, words = int(buffer[1:offset]), []
+    remaining = int(buffer[1:offset])
+    words = []
     while remaining > 0 and offset < MAX_PREFIX_BYTES:
         end = buffer.find(b"\n", offset) + 1 or (yield from _read_line(buffer, offset))
-        tag, word = buffer[offset], buffer[offset + 1 : end - 2]
+        tag = buffer[offset]
+        word = buffer[offset + 1 : end - 2]
         if tag in _STRINGS and (size := int(word)) >= 0:
             if len(buffer) < (needed := min(end + size + 2, MAX_PREFIX_BYTES)):
                 yield needed
@@ -316,7 +325,8 @@ def _read_array_head(buffer: bytearray) -> Generator[int, None, _ArrayHead]:
         elif tag in _LISTS or tag in _MAPS:
             break
         words.append(bytes(word))
-        offset, remaining = end, remaining - 1
+        offset = end
+        remaining = remaining - 1
     return _ArrayHead(words, offset, remaining)
 
 
@@ -345,5 +355,7 @@ def _pass_values(
             end = offset + len(line)
         elif tag not in _TYPES:
             raise UndecodableError(_MALFORMED)
-        offset, count, is_nested = end, count - 1, True
+        offset = end
+        count = count - 1
+        is_nested = True
     consume(offset)

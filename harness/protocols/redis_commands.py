@@ -12,7 +12,8 @@ from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import SharedTable
 from weaklink.harness.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
 
-READ_ONLY, LOADING = "read-only", "loading"
+READ_ONLY = "read-only"
+LOADING = "loading"
 WRITES = frozenset(
     b"""APPEND BITFIELD BITOP BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN COPY
     DECR DECRBY DEL EXPIRE EXPIREAT FLUSHALL FLUSHDB GEOADD GEORADIUS GEORADIUSBYMEMBER
@@ -99,11 +100,13 @@ def _describe_script(
     first argument is a subcommand, and not a value, if it is a string literal of the script.
     """
     if name.startswith(b"FCALL"):
-        title, literals = mask_word(script), b""
+        title = mask_word(script)
+        literals = b""
     else:
         is_digest = name.startswith(b"EVALSHA") and script.isalnum()
         digest = script.decode().lower() if is_digest else _remember_script(shared, script)
-        title, literals = digest[:6], shared.get(f"redis script {digest}").encode()
+        title = digest[:6]
+        literals = shared.get(f"redis script {digest}").encode()
     count = int(key_count[:9]) if key_count.isdigit() else 0
     words = [*rest[:count][:1], *(it for it in rest[count:][:1] if it in literals.split())]
     label = " ".join([name.decode(), title, *map(mask_word, words)])

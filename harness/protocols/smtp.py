@@ -67,7 +67,9 @@ class SmtpDecoder(Decoder):
                 raise UndecodableError("SMTP is encrypted: disable STARTTLS, or use `stub: smtp`")
             if len(self._pending) >= MAX_TABLE_SIZE:
                 raise UndecodableError("too many SMTP commands have no reply")
-            command, self._accepted_data, self.awaits_tls = self._accepted_data, None, False
+            command = self._accepted_data
+            self._accepted_data = None
+            self.awaits_tls = False
             if command:
                 yield from self._read_message(is_rejected=command.is_replaced)
             else:
@@ -75,7 +77,8 @@ class SmtpDecoder(Decoder):
 
     def _forward_command(self, line: bytes) -> None:
         verb, *arguments = line.upper().split() or [b""]
-        size, request = len(line), None
+        size = len(line)
+        request = None
         if verb == b"DATA":
             request = Request("DATA", StepKind.READ, self.errors)
             if self.observer.on_request(request):
@@ -90,7 +93,8 @@ class SmtpDecoder(Decoder):
         self.client.forward(size)
 
     def _read_message(self, *, is_rejected: bool) -> Reader:
-        client, tail = self.client, b"\r\n"
+        client = self.client
+        tail = b"\r\n"
         consume = client.drop if is_rejected else client.forward
         while (start := (window := tail + client.buffer).find(_TERMINATOR)) < 0:
             tail = window[-len(_TERMINATOR) :]
@@ -132,7 +136,8 @@ class SmtpDecoder(Decoder):
         if command.verb in (b"MAIL", b"RCPT", b"RSET") and code.startswith(b"2"):
             self._has_recipient = command.verb == b"RCPT"
         elif command.verb == b"DATA" and code == b"354":
-            self._accepted_data, self._has_recipient = command, False
+            self._accepted_data = command
+            self._has_recipient = False
         self.awaits_tls = command.verb == b"STARTTLS" and code == b"220"
         if command.request:
             self.observer.on_reply_end(command.request)

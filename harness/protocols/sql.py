@@ -19,8 +19,13 @@ from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import MAX_PREFIX_BYTES, Request
 from weaklink.harness.protocols.labels import mask_identifiers
 
-DEADLOCK, SERIALIZATION_FAILURE, READ_ONLY = "deadlock", "serialization-failure", "read-only"
-_MAX_COMBINED_LABELS, _MAX_TRACKED_WRITES, _MAX_CACHED_BYTES, _MAX_COMMENT_DEPTH = 3, 16, 8192, 8
+DEADLOCK = "deadlock"
+SERIALIZATION_FAILURE = "serialization-failure"
+READ_ONLY = "read-only"
+_MAX_COMBINED_LABELS = 3
+_MAX_TRACKED_WRITES = 16
+_MAX_CACHED_BYTES = 8192
+_MAX_COMMENT_DEPTH = 8
 _MAX_TEMPORARY_TABLES = 1024
 _MAX_HEADER_BYTES = 1024  # The part of a message that precedes its SQL.
 _NAME = r'([\w.$"]+|\?)'
@@ -188,7 +193,8 @@ _split_cached = functools.lru_cache(maxsize=512)(_split)
 @functools.cache
 def _compile_lexer(quoting: Quoting) -> re.Pattern[str]:
     """Return the pattern of strings, quoted names and comments. Each may lack its end."""
-    plain, escaped = r"(?>(?:[^']++|'')*)'?", r"(?>(?:[^'\\]++|\\.?|'')*)'?"
+    plain = r"(?>(?:[^']++|'')*)'?"
+    escaped = r"(?>(?:[^'\\]++|\\.?|'')*)'?"
     has_escapes = quoting in (Quoting.MYSQL, Quoting.POSTGRES_WITH_BACKSLASHES)
     string = "'" + (escaped if has_escapes else plain)
     if quoting >= Quoting.MYSQL:
@@ -219,7 +225,8 @@ def _describe_statement(sql: str) -> SqlStatement:
     assert start is not None
     verb = mask_identifiers(start[1]).upper() or "SQL"
     label, kind = _label_statement(verb, sql)
-    text, action = sql.upper(), label.partition(" ")[0]
+    text = sql.upper()
+    action = label.partition(" ")[0]
     modifies = action in _PREPOSITIONS
     if action == "INSERT":
         locks_rows = " ON CONFLICT" in text or " ON DUPLICATE KEY" in text
@@ -294,9 +301,11 @@ class SqlSession:
     """
 
     def __init__(self, *, is_mysql: bool) -> None:
-        self.autocommits, self.is_demoted = True, False
+        self.autocommits = True
+        self.is_demoted = False
         self.default_isolation: Isolation | None = None
-        self._is_mysql, self._has_set_isolation = is_mysql, False
+        self._is_mysql = is_mysql
+        self._has_set_isolation = False
         self._transaction: _OpenTransaction | None = None
         self._temporary_tables = deque[str](maxlen=_MAX_TEMPORARY_TABLES)
 
@@ -317,8 +326,8 @@ class SqlSession:
             errors = self._list_errors(statement := self.resolve(statements[0]))
             return Request(*self._apply(statement), errors)
         parts = [self._apply(self.resolve(it)) for it in statements] or [("ping", StepKind.SETUP)]
-        kind = min((kind for _, kind in parts), key=[*StepKind].index)
-        labels = [*dict.fromkeys(label for label, other in parts if other is kind)]
+        kind = min((kind for _, kind in parts), key=list(StepKind).index)
+        labels = list(dict.fromkeys(label for label, other in parts if other is kind))
         return Request(", ".join(labels[:_MAX_COMBINED_LABELS]), kind)
 
     def discount_write(self, statement: SqlStatement) -> None:
@@ -367,7 +376,8 @@ class SqlSession:
         return has_written and (is_commit or statement.kind is StepKind.READ)
 
     def _apply(self, statement: SqlStatement) -> tuple[str, StepKind]:
-        label, kind = statement.label, statement.kind
+        label = statement.label
+        kind = statement.kind
         if statement.change and (written := self._apply_change(statement)):
             return f"COMMIT of {written}", StepKind.WRITE
         if self._is_mysql and statement.verb in _DDL_VERBS and " TEMPORARY " not in statement.text:
@@ -384,7 +394,8 @@ class SqlSession:
 
     def _apply_change(self, statement: SqlStatement) -> str:
         """Change the session's state, and return the label of the write that this commits."""
-        written, transaction = "", self._transaction
+        written = ""
+        transaction = self._transaction
         match statement.change:
             case _SessionChange.BEGIN:
                 written = self._end_transaction() if self._is_mysql else ""
@@ -397,18 +408,21 @@ class SqlSession:
                         transaction.isolation, transaction.is_read_only
                     )
             case _SessionChange.ENABLE_AUTOCOMMIT if not self.autocommits:
-                written, self.autocommits = self._end_transaction(), True
+                written = self._end_transaction()
+                self.autocommits = True
             case _SessionChange.SET_TRANSACTION if transaction:
                 _set_modes(transaction, statement.text)
             case _SessionChange.SET_DEFAULT_ISOLATION:
-                self.default_isolation, self._has_set_isolation = None, True
+                self.default_isolation = None
+                self._has_set_isolation = True
             case _SessionChange.RESET if self._has_set_isolation:
                 self.default_isolation = None
         return "" if statement.change is _SessionChange.ROLLBACK else written
 
     def _end_transaction(self) -> str:
         """End the transaction, and return the write that names it, if a COMMIT would apply any."""
-        transaction, self._transaction = self._transaction, None
+        transaction = self._transaction
+        self._transaction = None
         if not transaction or transaction.is_aborted:
             return ""
         # A function call may only take a lock, so a write to a table is the better name.

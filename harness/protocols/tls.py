@@ -25,7 +25,8 @@ class TlsEndpoint:
     def __init__(self, context: SSLContext, *, is_server: bool) -> None:
         import ssl  # Slow to import.
 
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._session = context.wrap_bio(self._incoming, self._outgoing, server_side=is_server)
         self._unsent = b""
         self.is_established = self.has_ended = self.is_truncated = self._is_closed = False
@@ -55,7 +56,8 @@ class TlsEndpoint:
         if is_last and self.is_established and not is_abrupt:
             with contextlib.suppress(OSError):  # The peer has not announced its own end.
                 self._session.unwrap()
-        output, was_closed = self._outgoing.read(), self._is_closed
+        output = self._outgoing.read()
+        was_closed = self._is_closed
         self._is_closed |= is_last
         return b"" if was_closed else output
 

@@ -150,7 +150,8 @@ def _write_sequence(
     from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE
     from weaklink.harness.store.run_result import primary_failures
 
-    path, check = run_dir / SEQUENCE_PLOT_FILE, next(iter(primary_failures(outcomes)), "")
+    path = run_dir / SEQUENCE_PLOT_FILE
+    check = next(iter(primary_failures(outcomes)), "")
     for stale in (path, path.with_suffix(".png")):
         stale.unlink(missing_ok=True)
     has_item = check in results and "offending_values" in results[check].data
@@ -161,7 +162,8 @@ def _write_sequence(
     from weaklink.harness.store.node_logs import read_all_logs
 
     entries = [entry for entry in plan.properties if entry.get("name") == check]
-    result, logs = results[check], read_all_logs(run_dir) if has_item else ()
+    result = results[check]
+    logs = read_all_logs(run_dir) if has_item else ()
     sequence = follow_affected_item(result, history, logs, entries) if has_item else None
     if sequence := sequence or follow_step_fault(result, history):
         on_found(sequence)

@@ -91,7 +91,8 @@ def _plot_invariant_violation(
 ) -> list[tuple[str, Path]]:
     """Plot the causal trace of an invariant violation. Return [] if the run has no trace."""
     path = run_dir / ANOMALIES_DIR / f"{INVARIANTS_CHECK}.svg"
-    title, sentence = "An invariant was violated", sanitize_line(result.message or "")
+    title = "An invariant was violated"
+    sentence = sanitize_line(result.message or "")
 
     def plot() -> None:
         trace = load_causal_trace(run_dir)

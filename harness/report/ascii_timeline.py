@@ -137,7 +137,8 @@ def _build_rows(
     has_multiple_keys = len({value_key(calls[i].invoke.key) for i in op_indices}) > 1
     rows = []
     for number, i in enumerate(op_indices, 1):
-        start, end = column[i, 0], column.get((i, 1), last_column)
+        start = column[i, 0]
+        end = column.get((i, 1), last_column)
         fill = "=" if i == anomaly.violating_op else "-"
         tip = "|" if ends[i] is not None else ">"
         bar = " " * start + "|" + fill * max(end - start - 1, 1) + tip

@@ -29,7 +29,10 @@ from weaklink.harness.report.warnings import (
 from weaklink.harness.store.causal_trace import CausalTrace
 from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
 
-SYSTEM, PLAN, HARNESS, MACHINE = "system", "plan", "harness", "machine"
+SYSTEM = "system"
+PLAN = "plan"
+HARNESS = "harness"
+MACHINE = "machine"
 
 _EXHAUSTION_CODES = frozenset(
     {

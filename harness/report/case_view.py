@@ -28,7 +28,9 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.request_diagram import RequestDiagram, build_diagram
 
-MAX_ROWS, MAX_COLUMNS, MAX_VALUE_CHARS = 5, 10, 48
+MAX_ROWS = 5
+MAX_COLUMNS = 10
+MAX_VALUE_CHARS = 48
 _TITLES = {
     CaseKind.SINGLE: "With the fault",
     CaseKind.DOUBLE_SUBMIT: "Two requests at once",

@@ -157,7 +157,8 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
 
     A `brief` description summarizes long lists of operations and faults.
     """
-    operations, faults = evidence.operations, evidence.faults
+    operations = evidence.operations
+    faults = evidence.faults
     if brief and len(operations) > MAX_BRIEF_OPERATIONS:
         totals = map(sum, zip(*map(astuple, operations.values()), strict=True))
         operations = {f"{len(operations)} types": OperationCounts(*totals)}

@@ -95,10 +95,16 @@ JSON_FILE = "failure.json"
 OBSOLETE_HTML_FILE = "failure.html"  # Written by earlier versions.
 SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
-MAX_OPERATIONS, MAX_FAULTS, MAX_ERRORS, MAX_NOTES = 12, 8, 6, 8
+MAX_OPERATIONS = 12
+MAX_FAULTS = 8
+MAX_ERRORS = 6
+MAX_NOTES = 8
 # Limits on the log lines around the failure. The per-node limit applies to those before it.
-MAX_LOG_LINES_BEFORE, MAX_LOG_LINES_AFTER, MAX_LOG_LINES_PER_NODE = (18, 6, 8)
-MAX_LINE_CHARS, MAX_DETAILS_CHARS = 240, 3_000
+MAX_LOG_LINES_BEFORE = 18
+MAX_LOG_LINES_AFTER = 6
+MAX_LOG_LINES_PER_NODE = 8
+MAX_LINE_CHARS = 240
+MAX_DETAILS_CHARS = 3_000
 
 
 class ReportedNodeState(Struct, frozen=True):
@@ -238,12 +244,11 @@ def write_failure_report(
     failure_time = (
         excerpts[0].time if excerpts else _find_failure_time(anomaly, calls, findings, history)
     )
-    faults, trace = find_fault_intervals(history), load_causal_trace(run_dir)
+    faults = find_fault_intervals(history)
+    trace = load_causal_trace(run_dir)
     divergence = trace.divergence if trace and failures else None
-    prior_faults, fault_events = (
-        [fault for fault in faults if fault.start <= failure_time],
-        nemesis_events(history),
-    )
+    prior_faults = [fault for fault in faults if fault.start <= failure_time]
+    fault_events = nemesis_events(history)
     run_description = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
     remarks = [*filter(None, [warning]), *map(str, notes)]
     logs = read_all_logs(run_dir)
@@ -389,7 +394,8 @@ def _describe_operations(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
 ) -> tuple[ReportedOperation, ...]:
     """Return the failure report's entry for each operation of an anomaly's counterexample."""
-    positions, operations = dict(anomaly.position_labels), []
+    positions = dict(anomaly.position_labels)
+    operations = []
     violation = sanitize_line(anomaly.violation_label) or "cannot be linearized"
     for i in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
         call = calls[i]
@@ -593,7 +599,9 @@ def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[Lo
 
 def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -> str:
     """Render a failure report as Markdown, with links to other files if `has_links`."""
-    shrink_summary, shrunk_command, other_link = report.shrinking, "", ""
+    shrink_summary = report.shrinking
+    shrunk_command = ""
+    other_link = ""
     if shrink_summary is not None:
         is_original_run = shrink_summary.original_run == run_dir.resolve().name
         shrunk_command = (

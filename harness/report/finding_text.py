@@ -67,7 +67,7 @@ class ReportedBug(NamedTuple):
         """The routes, and then the tables, that deviate only outside the shown difference."""
         shown = {d.key.table for it in self.main.differences[:1] for d in it.deviations}
         others = sorted(self.other_deviations, key=lambda it: it.key.kind is not ChangeKind.CALL)
-        return [*dict.fromkeys(it.key.table for it in others if it.key.table not in shown)]
+        return list(dict.fromkeys(it.key.table for it in others if it.key.table not in shown))
 
     @property
     def context(self) -> str:
@@ -113,7 +113,7 @@ def _group_bugs(findings: Sequence[SweepFinding], request: str) -> list[Reported
             group.append(finding)
         else:
             groups.append([finding])
-    return [*map(ReportedBug, groups)]
+    return list(map(ReportedBug, groups))
 
 
 def _has_same_cause(finding: SweepFinding, other: SweepFinding) -> bool:
@@ -144,7 +144,9 @@ def map_accepted_reasons(
 
 def format_section(section: RequestSection) -> list[str]:
     """Return what a request normally does, and as many of its findings as fit on a screen."""
-    lines, details, rest = _format_heading(section), list[str](), [*section.new]
+    lines = _format_heading(section)
+    details = list[str]()
+    rest = list(section.new)
     while rest and len(details) + len(block := format_bug(rest[0])) < MAX_DETAIL_LINES:
         details += ["", *block]
         del rest[0]
@@ -185,7 +187,7 @@ def format_bug(bug: ReportedBug) -> list[str]:
     lines += [truncate_end(f"  {failure}", 2 * LINE_WIDTH) for failure in failures[1:2]]
     lines.append(f"  Fault: {sanitize_line(first)}{more}")
     for difference in bug.main.differences[:1]:
-        parts = [_fit("", [*map(str, difference.deviations)], "; "), bug.context]
+        parts = [_fit("", list(map(str, difference.deviations)), "; "), bug.context]
         joined = "; ".join(filter(None, parts))
         lines += [f"  {it}" for it in ([joined] if len(joined) < LINE_WIDTH - 2 else parts) if it]
     if tables := bug.other_tables:
@@ -202,7 +204,8 @@ def _format_headline(bug: ReportedBug) -> str:
 
 def _fit(prefix: str, phrases: Sequence[str], separator: str = ", ") -> str:
     """Join as many phrases as fit on a line, but at least one, and count the rest."""
-    line, phrases = prefix, [truncate_end(sanitize_line(it), LINE_WIDTH) for it in phrases]
+    line = prefix
+    phrases = [truncate_end(sanitize_line(it), LINE_WIDTH) for it in phrases]
     for count in range(len(phrases), 0, -1):
         rest = [f"and {len(phrases) - count} more"] * (count < len(phrases))
         line = prefix + separator.join([*phrases[:count], *rest])

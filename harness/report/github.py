@@ -32,7 +32,9 @@ from weaklink.harness.store.triage import (
 
 ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not accepted.
 # GitHub does not show a summary larger than 1 MB.
-MAX_DETAILED_GROUPS, MAX_LISTED_GROUPS, MAX_SESSIONS = (10, 30, 7)
+MAX_DETAILED_GROUPS = 10
+MAX_LISTED_GROUPS = 30
+MAX_SESSIONS = 7
 MAX_TITLE_CHARS, MAX_BODY_CHARS = 200, 60_000  # GitHub's limits for issues are 256 and 65,536.
 
 _MARKER_PATTERN = re.compile(r"<!-- weaklink [0-9a-f]{16} -->")

@@ -136,7 +136,7 @@ def _find_numeric_mentions(
         for path, text in records[index].texts.items():
             for position, number in enumerate(find_numbers(text)):
                 columns.setdefault((path, position), {})[index] = number
-    for column, field in _select_id_columns(records, [*columns.values()], fields):
+    for column, field in _select_id_columns(records, list(columns.values()), fields):
         yield from (
             index
             for index, number in column.items()
@@ -160,7 +160,7 @@ def _select_id_columns(
             is_varied = len(ids) >= min(
                 len(column) / MAX_MENTIONS_PER_ID, len(field.first_seen) / 2
             )
-            if ids and is_varied and 2 * len(ids) >= len({*column.values()}):
+            if ids and is_varied and 2 * len(ids) >= len(set(column.values())):
                 fits.append(((len(ids), -rank), column, field))
     best = max((score for score, _, _ in fits), default=None)
     return [(column, field) for score, column, field in fits if score == best]

@@ -47,7 +47,9 @@ from weaklink.harness.report.id_matching import (
 )
 from weaklink.harness.store.node_logs import LogLine
 
-MAX_MESSAGES, MAX_LOG_LINES, MAX_FAULTS = 16, 12, 4
+MAX_MESSAGES = 16
+MAX_LOG_LINES = 12
+MAX_FAULTS = 4
 MAX_TEXT_CHARS = 200
 MAX_ALIAS_MENTIONS = 12  # A generated value that occurs more often belongs to no single item.
 MIN_DISTINCT_FRACTION = 0.75  # Of the values of a field that identifies its operations.
@@ -115,11 +117,11 @@ def follow_affected_item(
     item = _identify_item(result, history.calls, named_fields)
     if item is None:
         return None
-    stub_calls = [*filter(None, map(decode_stub_call, history.ops))]
+    stub_calls = list(filter(None, map(decode_stub_call, history.ops)))
     stub_nodes = {_stub_node(call) for call in stub_calls}
     lines = [line for line in drop_startup_lines(logs) if line.node not in stub_nodes]
     events: list[Call | StubCall | LogLine] = [*history.calls, *stub_calls, *lines]
-    records = [*map(_to_record, events)]
+    records = list(map(_to_record, events))
     found = find_mentions(records, item.ids)
     if item.call:  # Other operations of the same kind have different IDs.
         own = history.calls.index(item.call)
@@ -148,7 +150,8 @@ def follow_step_fault(result: CheckResult, history: History) -> ItemSequence | N
     if not earlier or result.anomalies:
         return None
     # The step may belong to background work for the last operation, which has completed.
-    start, end = earlier[-1].invoke.time, faults[-1].end
+    start = earlier[-1].invoke.time
+    end = faults[-1].end
     calls = [
         call
         for call in history.calls
@@ -191,7 +194,7 @@ def _identify_item(
         (it for it in columns if len(first_seen[it]) >= MIN_DISTINCT_FRACTION * len(columns[it])),
         key=lambda it: (it not in named_fields, -len(first_seen[it]), it[1] != "id"),
     )
-    id_columns = [*dict.fromkeys([*(it for it in named_fields if it in columns), *id_columns])]
+    id_columns = list(dict.fromkeys([*(it for it in named_fields if it in columns), *id_columns]))
     values = flatten_fields(result.data.get("offending_values", ())).values()
     for f, name in id_columns:
         for value in (it for it in values if it in first_seen[f, name]):
@@ -235,7 +238,7 @@ def _build_sequence(
 ) -> ItemSequence:
     """Describe an item's events, and add the faults between them and the violation."""
     affected = find_affected_requests(history.ops)
-    stub_calls = [*filter(None, map(decode_stub_call, history.ops))] if affected else []
+    stub_calls = list(filter(None, map(decode_stub_call, history.ops))) if affected else []
     messages: list[SequenceStep] = []
     lines: list[SequenceStep] = []
     for event in events:
@@ -275,7 +278,8 @@ def _keep_ends(steps: Sequence[SequenceStep], limit: int) -> Sequence[SequenceSt
 
 
 def _describe_operation(call: Call) -> Iterator[SequenceStep]:
-    op, node = call.invoke, call.served_by
+    op = call.invoke
+    node = call.served_by
     arguments = format_value(op.value, MAX_TEXT_CHARS) if op.value else ""
     route = (CLIENTS, node) if node else (CLIENTS,)
     yield SequenceStep(op.time, SequenceStepKind.INVOCATION, route, f"{op.f} {arguments}")
@@ -343,7 +347,8 @@ def _select_faults(
 
     A missing item may have been lost after its last step, so the next faults also count then.
     """
-    first, last = min(step.time for step in steps), max(step.time for step in steps)
+    first = min(step.time for step in steps)
+    last = max(step.time for step in steps)
     nodes = {node for step in steps for node in step.nodes}
     during = [fault for fault in faults if fault.start <= last and fault.end >= first]
     during.sort(key=lambda fault: (nodes.isdisjoint(fault.nodes), fault.start))

@@ -25,7 +25,8 @@ from weaklink.harness.history.formatting import join_truncated, pluralize
 
 MIN_REPEATS = 3  # A step that occurs twice may be the bug, so both occurrences are drawn.
 MAX_LOOP_LENGTH = 8
-CONTEXT_ROWS, MIN_FOLDED_ROWS = 3, 4
+CONTEXT_ROWS = 3
+MIN_FOLDED_ROWS = 4
 _STATUS_PROTOCOLS = ("http", "http2", "smtp")  # The others have a status only for an error.
 _SUCCESS_STATUS = re.compile(r"[123]\d\d")
 
@@ -54,7 +55,8 @@ class DiagramArrow(Struct, frozen=True):
     @property
     def ends(self) -> tuple[str, str]:
         """The services at its tail and at its head."""
-        sender, receiver = self.step.sender, self.step.receiver
+        sender = self.step.sender
+        receiver = self.step.receiver
         return (receiver, sender) if self.is_reply else (sender, receiver)
 
     @property
@@ -105,23 +107,24 @@ def build_diagram(normal: RequestObservation | None, actual: RequestObservation)
     kept = {(it.step, it.occurrence) for it in actual.steps if it.effect}
     right = list_arrows(actual, kept)
     left = list_arrows(normal, kept) if normal else []
-    rows = [*_align(left, right)] if normal else [DiagramRow(None, it, False) for it in right]
+    rows = list(_align(left, right)) if normal else [DiagramRow(None, it, False) for it in right]
     services = dict.fromkeys([CLIENTS, *(end for it in (*left, *right) for end in it.ends)])
-    return RequestDiagram([*services], [*_fold_rows(rows)], normal is not None)
+    return RequestDiagram(list(services), list(_fold_rows(rows)), normal is not None)
 
 
 def list_arrows(
     observed: RequestObservation, kept: Collection[tuple[Step, int]] = ()
 ) -> list[DiagramArrow]:
     """Return the writes, errors and faults of a request, and the step occurrences in `kept`."""
-    arrows, minor = [], []
+    arrows = []
+    minor = []
     for arrow in _pair_replies(observed.steps, kept):
         if arrow.is_minor:
             minor.append(arrow)
         else:
-            arrows.append(replace(arrow, preceding=(*minor,)))
+            arrows.append(replace(arrow, preceding=tuple(minor)))
             minor.clear()
-    return [*_collapse_loops(arrows)]
+    return list(_collapse_loops(arrows))
 
 
 def _pair_replies(
@@ -148,7 +151,8 @@ def _pair_replies(
 
 
 def _make_arrow(event: StepEvent, *, is_kept: bool) -> DiagramArrow:
-    step, status = event.step, event.status
+    step = event.step
+    status = event.status
     is_success = event.protocol in _STATUS_PROTOCOLS and _SUCCESS_STATUS.fullmatch(status)
     is_error = bool(status) and not is_success and not step.request.endswith(EMPTY_REPLY_SUFFIX)
     is_major = (
@@ -208,7 +212,7 @@ def _describe_row(row: DiagramRow) -> str:
 
 def _fold_rows(rows: Sequence[DiagramRow]) -> Iterator[DiagramSection]:
     for description, group in groupby(rows, _describe_row):
-        run = [*group]
+        run = list(group)
         middle = run[CONTEXT_ROWS:-CONTEXT_ROWS]
         if description and len(middle) >= MIN_FOLDED_ROWS:
             yield DiagramSection(run[:CONTEXT_ROWS])

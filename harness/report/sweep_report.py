@@ -122,7 +122,7 @@ def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[str], list[MatrixR
             cell = fault.step, report.site, column
             repeats[cell] += 1
             rows.setdefault((fault.step, report.site, repeats[cell]), {})[column] = report
-            ranks[column] = [*StepEffect].index(fault.effect)
+            ranks[column] = list(StepEffect).index(fault.effect)
     effects = sorted(ranks, key=lambda column: (ranks[column], column))
     return effects, [MatrixRow(step, site, cases) for (step, site, _), cases in rows.items()]
 
@@ -133,7 +133,7 @@ def _group_undecided(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
     for report in sorted(reports, key=lambda it: (it.status, not it.directory)):
         if report.status in ("error", "unknown"):
             groups.setdefault((report.status, report.signature), []).append(report)
-    return [*groups.values()]
+    return list(groups.values())
 
 
 def _format_totals(report: SweepReport) -> str:
@@ -237,14 +237,15 @@ def list_junit_tests(report: SweepReport) -> list[JUnitTest]:
 
 def render_page(name: str, report: SweepReport) -> str:
     """Return the HTML page, for a directory two levels below the results directory."""
-    cases, undecided = report.mark_accepted(), _group_undecided(report.cases)
+    cases = report.mark_accepted()
+    undecided = _group_undecided(report.cases)
     labels = (it.request for it in cases)
     sections = finding_text.group_by_request(report.findings, report.requests, labels)
     bugs = [bug for it in sections for bug in it.new]
     bugs.sort(key=lambda it: report.findings.index(it.main))
     bugs += (bug for it in sections for bug in it.accepted)
     anchors = {it.description: f"undecided-{i}" for i, its in enumerate(undecided) for it in its}
-    for index, bug in reversed([*enumerate(bugs)]):
+    for index, bug in reversed(list(enumerate(bugs))):
         anchors |= {case: f"finding-{index}" for it in bug.findings for case in it.cases}
     saved = (it.directory for it in report.findings if it.directory)
     template = create_jinja_env().get_template("sweep.html.j2")

@@ -104,7 +104,8 @@ def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]
                 outcome.remedy,
             )
         )
-    severity_order, stopped = {"bad": 0, "unsure": 1, "good": 2}, has_invariant_violation(outcomes)
+    severity_order = {"bad": 0, "unsure": 1, "good": 2}
+    stopped = has_invariant_violation(outcomes)
     return sorted(
         rows,
         key=lambda row: (
@@ -160,7 +161,8 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
     """Return a one-line summary of a run's verdicts, and the CSS class for that line."""
     if not outcomes:
         return "nothing was checked", "unsure"
-    rows, stopped = build_verdict_rows(outcomes), has_invariant_violation(outcomes)
+    rows = build_verdict_rows(outcomes)
+    stopped = has_invariant_violation(outcomes)
     unexpected = {
         name
         for name, outcome in outcomes.items()

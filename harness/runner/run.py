@@ -125,7 +125,8 @@ _DEFAULT_OPTIONS = RunOptions()
 # A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
 _REPLAY_DEADLINE_FRACTION = 0.75
 # The CPU time limit of each check in a run with `max_events`.
-_CHECK_BASE_TIME, _CHECK_TIME_PER_EVENT = 3 * SECOND, 50 * US
+_CHECK_BASE_TIME = 3 * SECOND
+_CHECK_TIME_PER_EVENT = 50 * US
 
 
 class OpRecorder:
@@ -164,7 +165,7 @@ class OpRecorder:
         For example, a query may return a token before the operation that captures it completes. A
         checker could not match the two if only the operation had the pseudonym.
         """
-        if self._redact and (ops := [*map(self._redact, self._unredacted)]) != self.ops:
+        if self._redact and (ops := list(map(self._redact, self._unredacted))) != self.ops:
             self.ops[:] = ops
             if self._run_dir:
                 self._run_dir.rewrite_history(ops)
@@ -220,8 +221,10 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
 def _run_and_save(runnable: Plan | BuiltPlan, options: RunOptions, cleanup: ExitStack) -> RunResult:
     start = time.monotonic()
     started = options.started or datetime.now().astimezone()
-    results_dir, retention = options.results_dir, options.retention
-    plan, test = as_plan(runnable), _build_test(runnable, options.hook)
+    results_dir = options.results_dir
+    retention = options.retention
+    plan = as_plan(runnable)
+    test = _build_test(runnable, options.hook)
 
     def open_directory(results_dir: Path) -> RunDirectory:
         run_dir = create_run_directory(results_dir, plan, started, options.command)
@@ -485,7 +488,7 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
             )
             check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
     suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
-    gaps = [*run_gaps.find_unchecked_reads(run.plan, run.history)]
+    gaps = list(run_gaps.find_unchecked_reads(run.plan, run.history))
     if run.is_complete:
         # A sweep lists an unused stub in its coverage table.
         excused = GapCode.STUB_NOT_CALLED if run.plan.sweep_session else None
@@ -634,7 +637,9 @@ def _collect_notes(
     run: _FinishedRun, check_results: Mapping[str, CheckResult]
 ) -> Iterator[RunNote]:
     """Yield the warnings and other notes that accompany a run's verdicts."""
-    plan, history, metrics = run.plan, run.history, run.driver_result.metrics
+    plan = run.plan
+    history = run.history
+    metrics = run.driver_result.metrics
     system = run.test.driver_config.system
     if run.alarm:
         yield _early_stop_note(run.alarm, check_results)
@@ -831,7 +836,8 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     stamp_workflow_run(run_dir.path.parent.parent)
     if not run_dir.write_errors:
         return outcome
-    reason, names = next(iter(run_dir.write_errors.values())), ", ".join(run_dir.write_errors)
+    reason = next(iter(run_dir.write_errors.values()))
+    names = ", ".join(run_dir.write_errors)
     return _with_notes(
         outcome,
         RunNote(

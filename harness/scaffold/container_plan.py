@@ -34,7 +34,8 @@ class ContainerDraft:
     """
 
     def __init__(self, project: ComposeProject) -> None:
-        self.project, self._excluded = project, project.find_isolation_problems()
+        self.project = project
+        self._excluded = project.find_isolation_problems()
         self._included = [name for name in project.services if name not in self._excluded]
         if errors := [
             f"{project.options.compose[0]}: {name} cannot be isolated: {problem}. "
@@ -94,7 +95,8 @@ class ContainerDraft:
 
     def _add_service(self, name: str, group: str, seen: ObservedService) -> None:
         """Add the keys in which a running service differs from what the file implies."""
-        service, keys = self.project.services[name], self._additions[name]
+        service = self.project.services[name]
+        keys = self._additions[name]
         default = find_endpoint(service, self.project.model)
         if seen.port != next(iter(default.ports), 0):
             keys["port"] = seen.port or "none"
@@ -122,7 +124,7 @@ class ContainerDraft:
 
     def format_system(self) -> list[str]:
         lines = [*_format_sources(self.project), *_format_exclusions(self._excluded)]
-        if additions := [*self._format_additions()]:
+        if additions := list(self._format_additions()):
             lines += ["services:  # additions to the file's services", *indent_lines(additions, 2)]
         return ["system:", *indent_lines(lines, 2)]
 
@@ -138,15 +140,17 @@ class ContainerDraft:
 
     def format_workload(self) -> list[str]:
         services = self._services
-        return format_starter_workload(services[self.entry], [*services.values()], self._node_count)
+        return format_starter_workload(
+            services[self.entry], list(services.values()), self._node_count
+        )
 
 
 def _format_sources(project: ComposeProject) -> Iterator[str]:
     options = project.options
-    files = [*options.compose]
+    files = list(options.compose)
     yield f"compose: {format_flow(files if files[1:] else files[0])}"
     if options.profiles:
-        yield f"profiles: {format_flow([*options.profiles])}"
+        yield f"profiles: {format_flow(list(options.profiles))}"
     if options.env_file:
         yield f"env_file: {format_flow(options.env_file[0])}  # because there is no .env"
     if options.variables:
@@ -165,7 +169,7 @@ def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
 
 def _replace_external(project: ComposeProject, name: str) -> dict[str, str]:
     groups = group_services(project.services, project.model)
-    hosts = isolation.list_host_names(project.model) | {*groups.values()}
+    hosts = isolation.list_host_names(project.model) | set(groups.values())
     return {
         variable: _make_blocked_address(variable, value)
         for variable, value in get_environment(project.services[name]).items()

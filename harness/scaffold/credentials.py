@@ -59,7 +59,7 @@ def find_credentials(
     """
     schemes = {name: document.resolve(it) for name, it in document.security_schemes.items()}
     counts = Counter(
-        names for it in enabled for names in it.security if names and {*names} <= schemes.keys()
+        names for it in enabled for names in it.security if names and set(names) <= schemes.keys()
     )
     chosen = min(
         counts,
@@ -131,7 +131,8 @@ def _add_scheme(
 def _add_api_key(
     credentials: PlanCredentials, scheme: Mapping[str, Any], endpoints: Sequence[Endpoint]
 ) -> None:
-    name, location = str(scheme.get("name")), scheme.get("in")
+    name = str(scheme.get("name"))
+    location = scheme.get("in")
     if location == "cookie" and _add_login(credentials, endpoints, needs_token=False):
         return
     variable = "API_" + to_snake_case(name).upper().removeprefix("X_").removeprefix("API_")

@@ -111,7 +111,8 @@ class _SourceFile:
             return [self._convert(item, (*keys, index)) for index, item in enumerate(value)]
         if isinstance(value, str) and keys[-1:] == ("$ref",):
             reference = _Reference(value)
-            reference.file, reference.keys = self, keys
+            reference.file = self
+            reference.keys = keys
             return reference
         if isinstance(value, str) and keys[-1:] == ("pattern",):
             self._check_pattern(value, keys)
@@ -142,7 +143,8 @@ class _SourceFile:
                 entry = next((it for it in reversed(node.value) if it[0].value == key), None)
                 if entry is None:
                     break
-                line, node = entry[0].start_mark.line, entry[1]
+                line = entry[0].start_mark.line
+                node = entry[1]
             elif isinstance(node, yaml.SequenceNode) and isinstance(key, int):
                 node = node.value[key]
                 line = node.start_mark.line
@@ -239,7 +241,7 @@ class OpenApiDocument:
         owners: dict[KeyPath, Any] = {(): self.data}
         for path, item in self.data["paths"].items():
             owners |= {("paths", path, method): it for method, it in as_mapping(item).items()}
-        known = {*self.security_schemes}
+        known = set(self.security_schemes)
         for keys, owner in owners.items():
             for index, requirement in enumerate(as_list(as_mapping(owner).get("security"))):
                 for name in sorted(as_mapping(requirement).keys() - known):

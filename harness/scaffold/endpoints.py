@@ -91,7 +91,8 @@ class Endpoint(Struct, frozen=True):
 
 def read_endpoints(document: OpenApiDocument) -> tuple[list[Endpoint], list[InvalidDocumentError]]:
     """Return the endpoints that can be read, and an error for each of the others."""
-    endpoints, errors = [], []
+    endpoints = []
+    errors = []
     for path, raw_item in document.data["paths"].items():
         for method in METHODS if not path.startswith("x-") else ():
             try:
@@ -138,7 +139,9 @@ def _read_endpoint(
             for (name, location), parameter in parameters.items()
             if location in ("path", "query", "header")
         ],
-        body=_read_body(document, operation, [*parameters.values()]) if method != "get" else None,
+        body=_read_body(document, operation, list(parameters.values()))
+        if method != "get"
+        else None,
         response=response,
         response_fields=list_fields(document, response),
         has_location=any(
@@ -179,7 +182,7 @@ def _read_body(
 ) -> EndpointBody | None:
     content = as_mapping(document.resolve(operation.get("requestBody")).get("content"))
     # Swagger 2.0 describes a body as parameters.
-    consumes = [*map(str, as_list(operation.get("consumes", document.data.get("consumes"))))]
+    consumes = list(map(str, as_list(operation.get("consumes", document.data.get("consumes")))))
     if body := next((it for it in parameters if it.get("in") == "body"), None):
         content = dict.fromkeys(consumes or ["application/json"], body)
     elif fields := {str(it.get("name")): it for it in parameters if it.get("in") == "formData"}:

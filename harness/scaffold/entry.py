@@ -33,21 +33,21 @@ def choose_entry(
     Raises:
         UserError: If the choice is necessary but missing, or nothing listens there.
     """
-    published, listening = list[ProjectEntry](), list[ProjectEntry]()
+    published = list[ProjectEntry]()
+    listening = list[ProjectEntry]()
     for group in dict.fromkeys(groups.values()):
         name = next(it for it in groups if groups[it] == group)
-        seen, targets = (
-            observed[name],
-            [it["target"] for it in project.services[name].get("ports", ())],
-        )
+        seen = observed[name]
+        targets = [it["target"] for it in project.services[name].get("ports", ())]
         ports = [it for it in seen.http_ports if it in targets]
         plain = [it for it in ports if seen.http_ports[it] == "http"]
         published += (ProjectEntry(group, it) for it in plain or ports)
         listening += (
             ProjectEntry(group, it) for it in dict.fromkeys((*seen.http_ports, seen.port)) if it
         )
-    file, candidates = project.options.compose[0], published or listening
-    doubts = [*_describe_missing_candidates(project, observed)]
+    file = project.options.compose[0]
+    candidates = published or listening
+    doubts = list(_describe_missing_candidates(project, observed))
     if not candidates:
         raise UserError("\n".join([f"{file}: no service accepts connections", *doubts]))
     if not (choice and isinstance(choice, str)):
@@ -57,7 +57,7 @@ def choose_entry(
         if isinstance(choice, str):
             options = "".join(f"\n  --entry {it}" for it in candidates)
             raise UserError(f"{file}: {question} Add one of these options after the file:{options}")
-        choice = choice(question, [*map(str, candidates)])
+        choice = choice(question, list(map(str, candidates)))
     name, _, port = choice.partition(":")
     for entry in (*published, *listening):
         if entry.service == groups.get(name, name) and port in ("", str(entry.port)):

@@ -95,7 +95,7 @@ def draft_workload(
         if not any(has_blank(op.request) for op in it.operations)
         and not intent.manages_credentials(it.operations[0].endpoint)
     ]
-    enabled = _select_routes([*filter(_is_well_specified, complete)]) or _select_routes(complete)
+    enabled = _select_routes(list(filter(_is_well_specified, complete))) or _select_routes(complete)
     operations = [
         replace(it, is_enabled=resource.route in enabled)
         for resource in resources
@@ -155,7 +155,7 @@ def _estimate_complexity(resource: _Resource) -> tuple[int, bool, int]:
     create = resource.operations[0]
     body = create.request.get("json", create.request.get("form"))
     is_recognizable = UNIQUE in json.dumps(create.request)
-    return len(resource.dependencies), not is_recognizable, len([*_list_values(body)])
+    return len(resource.dependencies), not is_recognizable, len(list(_list_values(body)))
 
 
 class _ResourceFinder:
@@ -216,7 +216,8 @@ class _ResourceFinder:
     def _draft_resource(self, route: str) -> _Resource | None:
         """Return the resource at a collection's route, if it can be both created and read."""
         item = f"{route}/{{}}"
-        read, listing = self._endpoints.get(("get", item)), self._endpoints.get(("get", route))
+        read = self._endpoints.get(("get", item))
+        listing = self._endpoints.get(("get", route))
         keys = [("post", route + suffix) for suffix in ("", "/create", "/add", "/new")]
         # In `/fields/{table}`, which returns a list, the parameter names a parent.
         keys += [("put", item), ("post", item)] if read and not intent.returns_list(read) else []
@@ -259,7 +260,8 @@ class _ResourceFinder:
             ancestry.append(value)
         request = self.build_request(create, path_values, f"{noun}_id")
         sent = _find_unique_fields(request)
-        note, echoed = "", {}
+        note = ""
+        echoed = {}
         if read and _to_route(create.path) == _to_route(read.path):
             identifier = self._choose_identifier(create, noun)
             if identifier is None:
@@ -363,12 +365,15 @@ def _find_identifier(
     """
     parameter = read.path_parameters[-1]
     wanted = to_snake_case(parameter)
-    response, fields, prefix = create.response, create.response_fields, ""
+    response = create.response
+    fields = create.response_fields
+    prefix = ""
     if len(fields) == 1:  # A wrapper, as in {"data": [...]}.
         [(key, member)] = fields.items()
         response, prefix = (member, _format_path(key)) if "items" in member else (response, "")
     if response["type"] == "array":  # A batch, of which the request creates one record.
-        response, prefix = flatten_schema(document, response.get("items")), f"{prefix}[0]"
+        response = flatten_schema(document, response.get("items"))
+        prefix = f"{prefix}[0]"
         fields = list_fields(document, response)
     received = [path for path, it in fields.items() if it["type"] not in ("object", "array")]
     for is_match in (

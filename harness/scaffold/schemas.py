@@ -161,7 +161,9 @@ class ExampleGenerator:
         self, document: OpenApiDocument, references: Mapping[str, str], own_id: str
     ) -> None:
         """Create a generator. See `endpoints.build_request` for the arguments."""
-        self._document, self._references, self._own_id = document, references, own_id
+        self._document = document
+        self._references = references
+        self._own_id = own_id
         self._remaining_values = MAX_EXAMPLE_VALUES
 
     def generate(self, name: str, raw_schema: Any, example: Any = None, depth: int = 0) -> Any:
@@ -257,7 +259,8 @@ def _make_string(name: str, schema: Schema) -> str:
 
 
 def _is_allowed_string(text: str, schema: Schema) -> bool:
-    shortest, longest = _get_number(schema, "minLength", 0), _get_number(schema, "maxLength", 1e9)
+    shortest = _get_number(schema, "minLength", 0)
+    longest = _get_number(schema, "maxLength", 1e9)
     try:
         match = regex.search(str(schema.get("pattern", "")), text, timeout=PATTERN_TIMEOUT_S)
     except (regex.error, TimeoutError):
@@ -270,7 +273,8 @@ def _make_number(schema: Schema) -> float:
     low = _get_number(schema, "exclusiveMinimum", _get_number(schema, "minimum", -1e18))
     high = _get_number(schema, "exclusiveMaximum", _get_number(schema, "maximum", 1e18))
     step = abs(_get_number(schema, "multipleOf", 1)) or 1
-    first, last = math.ceil(low / step), math.floor(high / step)
+    first = math.ceil(low / step)
+    last = math.floor(high / step)
     # An exclusive bound is a number in OpenAPI 3.1, and a flag in earlier versions.
     first += schema.get("exclusiveMinimum", False) is not False and first * step == low
     last -= schema.get("exclusiveMaximum", False) is not False and last * step == high

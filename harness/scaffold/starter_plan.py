@@ -89,8 +89,8 @@ def _draft_api_plan(document: OpenApiDocument, path: str, command: Sequence[str]
     enabled = [it.endpoint for it in operations if it.is_enabled]
     credentials = find_credentials(document, endpoints, enabled)
     skipped = [f"{text}; operations that need it are omitted" for text in map(str, errors)]
-    mistakes = [*map(str, islice(document.find_mistakes(), MAX_WARNINGS + 1))]
-    violations = [*map(str, islice(document.find_violations(), MAX_WARNINGS + 1))]
+    mistakes = list(map(str, islice(document.find_mistakes(), MAX_WARNINGS + 1)))
+    violations = list(map(str, islice(document.find_violations(), MAX_WARNINGS + 1)))
     warnings = []
     for messages in (skipped, mistakes, violations):
         distinct = list(dict.fromkeys(messages))

@@ -37,7 +37,8 @@ async def open_scenario(
     record: Callable[[Op], None],
 ) -> ScenarioClient:
     """Put a gate in front of a running application. A built-in workload has no scripts."""
-    cluster, application = environment.cluster, config.application
+    cluster = environment.cluster
+    application = config.application
     assert isinstance(cluster, ExternalCluster) and isinstance(application, ApplicationWorkload)
     if built_plan.has_command:
         options = select_options(CommandOptions, built_plan.workload.options)

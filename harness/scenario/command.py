@@ -41,7 +41,8 @@ from weaklink.systems.services.placeholders import CA_FILE_PLACEHOLDER
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20
-MAX_FAILURE_LINES, MAX_FAILURE_LENGTH = 30, 4_000
+MAX_FAILURE_LINES = 30
+MAX_FAILURE_LENGTH = 4_000
 PAUSE_DELAY_S = 0.25  # A longer hold pauses the command.
 RESUME_DELAY_S = 2.0  # A slower reply may depend on the paused command's next request.
 FLUSH_TIME_S = 0.01  # For the gate to write a response.
@@ -55,10 +56,14 @@ class CommandScenario:
     scripts = (COMMAND,)
 
     def __init__(self, options: CommandOptions, directory: str, cluster: ExternalCluster) -> None:
-        host, system = cluster.hosts.controller_host, cluster.system
+        host = cluster.hosts.controller_host
+        system = cluster.system
         assert isinstance(host, LocalHost) and isinstance(system, MultiServiceSystem)
-        self._host, self._system, self._cluster = host, system, cluster
-        self._options, self._directory = options, locate_working_directory(directory)
+        self._host = host
+        self._system = system
+        self._cluster = cluster
+        self._options = options
+        self._directory = locate_working_directory(directory)
         self._gate = RequestGate(cluster, options.repeated)
         self._network = CommandNetwork(cluster, self._gate)
         self._engine_blocker = EngineBlocker()
@@ -170,7 +175,8 @@ class CommandOutput:
     """Keeps the end of what is written to `pipe_path`, and saves it in `close`."""
 
     def __init__(self, log_path: Path) -> None:
-        self._log_path, self._data = log_path, bytearray()
+        self._log_path = log_path
+        self._data = bytearray()
         self._read_fd, self._write_fd = os.pipe()
         self.pipe_path = f"/dev/fd/{self._write_fd}"
         os.set_blocking(self._read_fd, False)
@@ -215,7 +221,9 @@ class CommandExecution(RequestQueue):
         describe_withheld: Callable[[str], str],
     ) -> None:
         super().__init__()
-        self._gate, self._output, self._loop = gate, output, asyncio.get_running_loop()
+        self._gate = gate
+        self._output = output
+        self._loop = asyncio.get_running_loop()
         self._explain_isolation = explain_isolation
         self._describe_withheld = describe_withheld
         self.failure = ""

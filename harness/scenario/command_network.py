@@ -21,7 +21,8 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.scenario.gate import RequestGate
 from weaklink.harness.scenario.gate_exchange import GateUpstream
 
-_SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
+_SIOCSIFFLAGS = 0x8914
+_IFF_UP = 1
 _NamedPort = tuple[NodeId, str]
 
 
@@ -34,7 +35,8 @@ class CommandNetwork:
     """
 
     def __init__(self, cluster: ExternalCluster, gate: RequestGate) -> None:
-        self._cluster, self._gate = cluster, gate
+        self._cluster = cluster
+        self._gate = gate
         self.thread = ThreadPoolExecutor(1, "command")
         self.limitation = ""
 
@@ -44,7 +46,8 @@ class CommandNetwork:
         Raises:
             InfrastructureError: If the command could then reach another copy of the application.
         """
-        direct, gate = self._cluster.network.direct_addresses, self._gate
+        direct = self._cluster.network.direct_addresses
+        gate = self._gate
         if not self.thread.submit(_enter_private_network).result():
             # The gate cannot take these ports, because parallel runs would reach each other.
             for port in (published := self._find_published_ports()):
@@ -55,7 +58,8 @@ class CommandNetwork:
                     "it must read its addresses from $BASE_URL or $WEAKLINK_<SERVICE>_URL"
                 )
             return {**direct, **await gate.listen_for_programs()}
-        known, chosen = self._find_known_ports(), dict[_NamedPort, int]()
+        known = self._find_known_ports()
+        chosen = dict[_NamedPort, int]()
         for port, target in known.items():
             chosen.setdefault(target, await self._listen(port, gate.find_upstream(*target)))
         for service in self._cluster.system.node_settings.host_services:
@@ -85,7 +89,8 @@ class CommandNetwork:
 
     def _find_known_ports(self) -> dict[int, _NamedPort]:
         """Return the ports that a test or a response may name, starting with the likeliest."""
-        system, network = self._cluster.system, self._cluster.network
+        system = self._cluster.system
+        network = self._cluster.network
         known = self._find_published_ports()
         tables = [
             {node: address.ports for node, address in addresses.items()}

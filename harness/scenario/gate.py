@@ -49,7 +49,8 @@ class RequestGate:
     """
 
     def __init__(self, cluster: ExternalCluster, repeated: Collection[str] = ()) -> None:
-        self._cluster, self._repeated = cluster, repeated
+        self._cluster = cluster
+        self._repeated = repeated
         self.queue: RequestQueue | None = None
         self._servers: list[asyncio.Server] = []
         self._connections: dict[asyncio.Task[None], GateStream] = {}
@@ -63,16 +64,19 @@ class RequestGate:
 
     def find_upstream(self, node: NodeId, port: str) -> GateUpstream:
         """Return the clients' route to a program's named port, or a direct one to another node."""
-        network, is_gated = self._cluster.network, node in self.list_gated_nodes()
+        network = self._cluster.network
+        is_gated = node in self.list_gated_nodes()
         route = network.routes[CLIENTS][node] if is_gated else network.direct_addresses[node]
         uses_tls = is_gated and route.uses_https and port == "client"
         return GateUpstream(route.address, route.ports[port], uses_tls, is_gated, node, port)
 
     async def listen_for_programs(self) -> dict[NodeId, NodeAddress]:
         """Listen on a free port for each port of each program, and return these addresses."""
-        network, addresses = self._cluster.network, {}
+        network = self._cluster.network
+        addresses = {}
         for node in self.list_gated_nodes():
-            route, ports = network.routes[CLIENTS][node], {}
+            route = network.routes[CLIENTS][node]
+            ports = {}
             for name in route.ports:
                 sock = self._bind_unrouted_port()
                 ports[name] = await self.listen(sock, self.find_upstream(node, name))
@@ -106,7 +110,8 @@ class RequestGate:
 
     async def listen(self, sock: socket.socket, upstream: GateUpstream) -> int:
         """Take over a bound socket, and return its port."""
-        accept, tls = partial(self._accept, upstream), self._tls if upstream.uses_tls else None
+        accept = partial(self._accept, upstream)
+        tls = self._tls if upstream.uses_tls else None
         self._servers.append(await asyncio.start_server(accept, sock=sock, ssl=tls))
         return int(sock.getsockname()[1])
 

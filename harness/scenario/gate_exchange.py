@@ -30,7 +30,8 @@ from weaklink.harness.scenario.reply_errors import ReplyConditions, find_error_m
 
 MAX_HELD_BYTES = 256 << 20  # A longer message is treated as an endless stream.
 # So is a body without a length that takes this long.
-READ_STREAM_TIMEOUT_S, WRITE_STREAM_TIMEOUT_S = 1.0, 10.0
+READ_STREAM_TIMEOUT_S = 1.0
+WRITE_STREAM_TIMEOUT_S = 10.0
 MAX_EXCERPT_LENGTH = 200
 # Browsers accept these, but httpx decodes them only with optional packages.
 _UNREADABLE_ENCODING = re.compile(rb"\b(br|zstd)\b")
@@ -105,7 +106,8 @@ class BufferedRequest:
         is_json = b"/json" in named.get(b"content-type", b"") and len(body) <= MAX_PREFIX_BYTES
         target = head.target.decode(errors="replace")
         step = describe_request(head.method.decode(), target, named, body if is_json else b"")
-        self.label, self.is_safe = step.label, step.kind is StepKind.READ
+        self.label = step.label
+        self.is_safe = step.kind is StepKind.READ
         self.is_repeatable = step.label in repeated or not IDEMPOTENCY_HEADERS.isdisjoint(named)
         headers = [it for it in head.headers.raw_items() if it[0].lower() not in _CONSUMED_HEADERS]
         if b"transfer-encoding" in named:
@@ -154,8 +156,10 @@ async def read_request(
     client: GateStream, protocol: h11.Connection, repeated: Collection[str]
 ) -> BufferedRequest | bytes:
     """Return the next request. If it cannot be held, or there is none, return the bytes read."""
-    raw, body = bytearray(protocol.trailing_data[0]), bytearray()
-    head, deadline = None, None
+    raw = bytearray(protocol.trailing_data[0])
+    body = bytearray()
+    head = None
+    deadline = None
     with suppress(h11.RemoteProtocolError, TimeoutError):
         while len(raw) < MAX_HELD_BYTES:
             event = protocol.next_event()
@@ -212,7 +216,8 @@ class UpstreamCall:
     """
 
     def __init__(self, request: BufferedRequest, upstream: GateUpstream) -> None:
-        self._request, self._upstream = request, upstream
+        self._request = request
+        self._upstream = upstream
         self._protocol = h11.Connection(h11.CLIENT, MAX_BUFFER_BYTES)
         self._server: GateStream | None = None
         self._head: h11.Response | None = None
@@ -264,7 +269,8 @@ class UpstreamCall:
             (name, rewrite_url(value) if name.lower() == b"location" else value)
             for name, value in self._head.headers.raw_items()
         ]
-        status, reason = self._head.status_code, self._head.reason
+        status = self._head.status_code
+        reason = self._head.reason
         data = protocol.send(h11.Response(status_code=status, reason=reason, headers=headers))
         while True:
             if self._body:

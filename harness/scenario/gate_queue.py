@@ -29,8 +29,11 @@ class HeldExchange:
     def __init__(
         self, request: BufferedRequest, client: GateStream, upstream: GateUpstream
     ) -> None:
-        self.request, self.client, self.upstream = request, client, upstream
-        self.may_send, self.may_respond = asyncio.Event(), asyncio.Event()
+        self.request = request
+        self.client = client
+        self.upstream = upstream
+        self.may_send = asyncio.Event()
+        self.may_respond = asyncio.Event()
         self.reply: ClientReply | None = None
         self.content: ResponseContent | None = None
         self._task = asyncio.current_task()
@@ -113,7 +116,8 @@ class RequestQueue:
         if not self.waiting:
             return None
         count = len(self.waiting) if self.waiting[0].is_awaited else 1
-        members, self.waiting = self.waiting[:count], self.waiting[count:]
+        members = self.waiting[:count]
+        self.waiting = self.waiting[count:]
         return RequestGroup(self, members)
 
     def before_send(self) -> None:
@@ -127,7 +131,8 @@ class RequestGroup:
     """A `HeldRequest`. Requests that join it during `send` do not change its label."""
 
     def __init__(self, queue: RequestQueue, members: list[HeldExchange]) -> None:
-        self._queue, self.members = queue, members
+        self._queue = queue
+        self.members = members
         self.is_safe = all(it.request.is_safe for it in members)
         self.label = " + ".join(sorted({member.request.label for member in self.list_decisive()}))
 

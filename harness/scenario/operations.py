@@ -38,8 +38,10 @@ class InvocationRecorder:
     def __init__(
         self, record: Callable[[Op], None], get_next_index: Callable[[], int], concurrency: int
     ) -> None:
-        self._record, self._concurrency = record, concurrency
-        self._get_next_index, self._process = get_next_index, 0
+        self._record = record
+        self._concurrency = concurrency
+        self._get_next_index = get_next_index
+        self._process = 0
         self.pending: Op | None = None
 
     def begin(self, name: str, values: Mapping[str, Any]) -> Op:
@@ -68,8 +70,11 @@ class WorkloadScenario:
         addresses: NodeAddresses,
         recorder: InvocationRecorder,
     ) -> None:
-        self._application, self._gate, self._addresses = application, gate, addresses
-        self._recorder, self._sampler = recorder, OperationSampler(operations, Random(0))
+        self._application = application
+        self._gate = gate
+        self._addresses = addresses
+        self._recorder = recorder
+        self._sampler = OperationSampler(operations, Random(0))
         self._scripts = derive_scripts(operations, read_only)
         self.scripts = tuple(self._scripts)
         self._execution: WorkloadExecution | None = None
@@ -104,8 +109,11 @@ class WorkloadExecution(RequestQueue):
         recorder: InvocationRecorder,
     ) -> None:
         super().__init__()
-        self._client, self._sampler, self._rng = client, sampler, rng
-        self._gate, self._recorder = gate, recorder
+        self._client = client
+        self._sampler = sampler
+        self._rng = rng
+        self._gate = gate
+        self._recorder = recorder
         self.failure = ""
         self._group: RequestGroup | None = None
         self._may_continue = self._is_paused = False

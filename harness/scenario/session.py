@@ -62,14 +62,16 @@ async def _run_session(
     environment: LiveEnvironment,
     record: Callable[[Op], None],
 ) -> None:
-    spec, is_simulated = plan.session, config.hosts == SimulatedHosts.kind
+    spec = plan.session
+    is_simulated = config.hosts == SimulatedHosts.kind
     assert spec is not None
     periods = choose_periods(plan, config.properties, is_simulated=is_simulated)
     if spec.checkpoint:  # A system that was slow to start will also be slow at its first jobs.
         start_up = min(time.monotonic_ns() - planned_at, periods.settle)
         spec = replace(spec, facts=replace(spec.facts, window=max(spec.facts.window, start_up)))
     async with AsyncExitStack() as cleanup:
-        cluster, rules = environment.cluster, IgnoreRules(plan.observe.ignore)
+        cluster = environment.cluster
+        rules = IgnoreRules(plan.observe.ignore)
         assert isinstance(cluster, ExternalCluster)
         inventory = find_stores(cluster, plan.observe.redis, rules)
         observer = StoreObserver(inventory, rules, spec.facts.started_s if spec.checkpoint else 0)

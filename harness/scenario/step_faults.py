@@ -35,8 +35,11 @@ class ArmedStepFault:
         apply: Callable[[Sequence[Action]], Awaitable[list[ActionResult]]],
         record: Callable[[Op], object] = lambda op: None,
     ) -> None:
-        self.is_reached, self._record = asyncio.Event(), record
-        self._nemesis, self._cluster, self._apply = StepNemesis(fault), cluster, apply
+        self.is_reached = asyncio.Event()
+        self._record = record
+        self._nemesis = StepNemesis(fault)
+        self._cluster = cluster
+        self._apply = apply
         self._duration_s = duration / SECOND if duration else None
         self._is_ending = asyncio.Event()
         self._results: list[ActionResult] = []

@@ -27,7 +27,8 @@ class RequestTrace:
 
     def __init__(self, idle: Collection[StepKey]) -> None:
         self.events: list[StepEvent] = []
-        self._idle, self._counts = idle, Counter[tuple[Step, bool]]()
+        self._idle = idle
+        self._counts = Counter[tuple[Step, bool]]()
         self._allowance = Counter[int]()  # By connection.
 
     def extend(self, events: Iterable[StepEvent]) -> None:
@@ -53,7 +54,8 @@ def generalize_labels(first: str, second: str) -> str | None:
     >>> generalize_labels("POST /users/ann/keys", "POST /users/bob/keys")
     'POST /users/*/keys'
     """
-    left, right = first.split("/"), second.split("/")
+    left = first.split("/")
+    right = second.split("/")
     if len(left) != len(right) or left[0] != right[0]:
         return None
     return "/".join(a if a == b else "*" for a, b in zip(left, right, strict=True))
@@ -63,7 +65,9 @@ class RequestNamer:
     """Gives the requests of one execution their IDs, preferring the `known` labels."""
 
     def __init__(self, script: str, known: Sequence[str]) -> None:
-        self._script, self._known, self._counts = script, known, Counter[str]()
+        self._script = script
+        self._known = known
+        self._counts = Counter[str]()
 
     def identify(self, label: str) -> RequestId:
         """Return the ID of the next request."""

@@ -38,7 +38,8 @@ from weaklink.harness.scenario.traces import RequestNamer, RequestTrace, StepKey
 # Returns what matters about the effects, and how long that must stay the same.
 WatchRule: TypeAlias = Callable[[Effects], tuple[Hashable, Nanos]]
 MAX_REQUESTS = 20_000  # For one execution.
-_MIN_POLL_INTERVAL, _BACKOFF_DIVISOR = 25 * MS, 2
+_MIN_POLL_INTERVAL = 25 * MS
+_BACKOFF_DIVISOR = 2
 _MAX_QUIET_PERIODS = 4  # Work that lasts longer is unlikely to end at all.
 _STORE_TIMEOUT = 60 * SECOND
 _STORE_RETRY_INTERVAL_S = 0.2
@@ -202,7 +203,8 @@ class EffectWatch:
     """
 
     def __init__(self, watcher: ClusterWatcher) -> None:
-        self._watcher, self._before = watcher, watcher.latest
+        self._watcher = watcher
+        self._before = watcher.latest
         self.started = self.changed_at = watcher.now()
         self.effects: Effects = ()
         self.commits = CommitSample()
@@ -212,7 +214,8 @@ class EffectWatch:
 
     async def wait(self, rule: WatchRule, limit: Nanos, minimum: Nanos = 0) -> None:
         """Poll until `rule` is satisfied and `minimum` has passed, but at most for `limit`."""
-        watcher, start = self._watcher, self._watcher.now()
+        watcher = self._watcher
+        start = self._watcher.now()
         self._first_wait = self._first_wait or start
         while True:
             now = watcher.now()
@@ -256,7 +259,7 @@ class EffectWatch:
             self.effects,
             self._watcher.now() - start,
             self.changed_at - start,
-            (*self.trace.events,),
+            tuple(self.trace.events),
             request.is_safe,
             request.is_repeatable,
             self.commits,

@@ -212,7 +212,7 @@ class AcceptedFindings(Options):
         return replace(
             finding,
             accepted_reason=reason if entries and not new else None,
-            excess=(*dict.fromkeys(excess),) if entries else (),
+            excess=tuple(dict.fromkeys(excess)) if entries else (),
         )
 
     def draft_entries(
@@ -260,7 +260,7 @@ class AcceptedFindings(Options):
         """Return the entries that did not occur, although the sweep would have found them."""
         used = {entry for it in findings for entry in self._find_entries(it)}
         unused = (it for it in self.entries if it not in used)
-        return AcceptedFindings().with_entries([*filter(scope.includes, unused)])
+        return AcceptedFindings().with_entries(list(filter(scope.includes, unused)))
 
 
 def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, ...]:
@@ -269,5 +269,5 @@ def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, .
     for it in ordered:
         place = it.key, it.kind, it.column
         values = {*it.values, *largest.get(place, it).values}
-        largest[place] = replace(it, values=(*sorted(values),))
-    return (*map(AcceptedDeviation.from_deviation, largest.values()),)
+        largest[place] = replace(it, values=tuple(sorted(values)))
+    return tuple(map(AcceptedDeviation.from_deviation, largest.values()))

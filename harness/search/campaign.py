@@ -170,7 +170,8 @@ class Campaign(Generic[R]):
 
     def __init__(self, source: CaseSource[R], options: CampaignOptions) -> None:
         campaign_stats.list_current_tallies(options.overrides.results_dir)  # Checks their format.
-        self._source, self._options = source, options
+        self._source = source
+        self._options = options
         self._results_dir = options.overrides.results_dir
         self._start = self._last_progress = time.monotonic()
         self._deadline = self._start + options.max_time / SECOND
@@ -212,7 +213,7 @@ class Campaign(Generic[R]):
             if gaps := self._source.list_gaps():
                 plans = join_truncated(plan.name for plan in self._source.plans)
                 name = f"{plans} {self._options.executor.shard}".strip()
-                self._stats.search_gaps = {name: [*gaps]}
+                self._stats.search_gaps = {name: list(gaps)}
             reasons = self._source.get_accepted_reasons()
             for signature, stats in self._stats.failures.items():
                 stats.accepted_reason = reasons.get(signature, stats.accepted_reason)
@@ -338,7 +339,8 @@ class Campaign(Generic[R]):
         if task := next(opening, None):
             return task
         while (remaining_s := self._deadline - time.monotonic()) > 0:
-            used_s, now = sum(self._shrink_seconds.values()), time.monotonic()
+            used_s = sum(self._shrink_seconds.values())
+            now = time.monotonic()
             if self._shrink_queue and used_s <= SHRINK_TIME_FRACTION * jobs * (now - self._start):
                 allowance_s = SHRINK_TIME_FRACTION * jobs * (self._deadline - self._start) - used_s
                 # Leave time to rerun and plot the shrunk plan, and for the next failure.
@@ -414,7 +416,7 @@ class Campaign(Generic[R]):
         if assessment.result is None:
             if outcome.directory and outcome.directory.exists():
                 delete_run_directory(outcome.directory)
-            return [*assessment.events]
+            return list(assessment.events)
         outcome = assessment.result
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return []
@@ -429,10 +431,8 @@ class Campaign(Generic[R]):
             outcome.signature in self._failures
             or outcome.exit_code not in self._source.retention.passing_exit_codes
         )
-        started_at, run_dir = (
-            datetime.fromisoformat(outcome.started),
-            self._register_run_dir(outcome.directory),
-        )
+        started_at = datetime.fromisoformat(outcome.started)
+        run_dir = self._register_run_dir(outcome.directory)
         self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
         self._record_unaccepted(task, outcome)
         if outcome.accepted_reason:
@@ -474,12 +474,11 @@ class Campaign(Generic[R]):
         self._failures[signature].shrink_result = shrink_result
         run_dir = self._register_run_dir(shrink_result.outcome.directory)
         if shrink_result.reproductions:
-            failure_stats, run = self._stats.failures[signature], shrink_result.outcome
-            failure_stats.summary, failure_stats.reproduce, failure_stats.directory = (
-                run.summary,
-                run.reproduce,
-                run_dir,
-            )
+            failure_stats = self._stats.failures[signature]
+            run = shrink_result.outcome
+            failure_stats.summary = run.summary
+            failure_stats.reproduce = run.reproduce
+            failure_stats.directory = run_dir
         self._save_failures()
 
     def _register_run_dir(self, run_dir: Path | None) -> str:
@@ -491,7 +490,7 @@ class Campaign(Generic[R]):
 
     def _recover_interrupted_runs(self) -> list[SearchEvent]:
         events = []
-        for task in [*self._in_flight.values()]:
+        for task in list(self._in_flight.values()):
             if outcome := self._load_saved_outcome(task):
                 events += self._record_run(task, outcome)
         return events

@@ -104,7 +104,8 @@ class CampaignEvidence:
         self._needs_faults: dict[str, Plan] = {}
         # By the name of the system or base plan, and the kind of fault.
         self._required_kinds: dict[tuple[str, str], Plan] = {}
-        self._attempted, self._applied = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
+        self._attempted = Counter[tuple[str, str]]()
+        self._applied = Counter[tuple[str, str]]()
 
     def add(self, base: Plan, run: RunResult) -> None:
         """Count the faults and outcomes of a run that was generated from `base`."""

@@ -53,7 +53,7 @@ class _ChaosSource(CaseSource[CampaignResult]):
         return RunAssessment(result)
 
     def list_gaps(self) -> Sequence[Gap]:
-        return [*find_plans_not_run(self.plans, self._not_run)]
+        return list(find_plans_not_run(self.plans, self._not_run))
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
         return campaign

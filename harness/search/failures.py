@@ -153,20 +153,16 @@ def _updated_record(
     `previous` is the existing record, if any. `is_resolved` means that the plans saved in it no
     longer reproduce the failure.
     """
-    first, last, new_count = (
-        failed_runs.runs[0],
-        failed_runs.runs[-1],
-        len(failed_runs.runs) - failed_runs.saved_count,
-    )
+    first = failed_runs.runs[0]
+    last = failed_runs.runs[-1]
+    new_count = len(failed_runs.runs) - failed_runs.saved_count
     record = FailureRecord(
         first.started, last.started, new_count, effective_system(failed_runs.plan).name
     )
     if previous:
-        record.first, record.count, record.link = (
-            previous.first or record.first,
-            previous.count + new_count,
-            previous.link,
-        )
+        record.first = previous.first or record.first
+        record.count = previous.count + new_count
+        record.link = previous.link
     examples = (
         [example for example in previous.examples if (results_dir / example.plan).is_file()]
         if previous

@@ -78,7 +78,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._is_search = options.max_time > 0  # Otherwise it only repeats one run.
         self._not_run = self._select_required_plans() if self._is_search else set()
         self._evidence = CampaignEvidence()
-        self._verdicts = [*map(BasePlanVerdicts, self.plans)]
+        self._verdicts = list(map(BasePlanVerdicts, self.plans))
         self._recording_gaps: list[Gap] = []
         self._fault_runs = Counter[str]()
         self._overlaps: dict[str, set[FaultPair]] = {plan.system.name: set() for plan in self.plans}
@@ -183,9 +183,11 @@ def _record_application_steps(
     }
     if not recordings:
         return {}, []
-    names, jobs = [*recordings], executor.parallelism(plans)
+    names = list(recordings)
+    jobs = executor.parallelism(plans)
     results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
-    steps, gaps = dict[str, Sequence[StepEvent]](), list[Gap]()
+    steps = dict[str, Sequence[StepEvent]]()
+    gaps = list[Gap]()
     for index, plan, result in results:
         if isinstance(result, tuple):
             steps[names[index]] = result

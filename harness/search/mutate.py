@@ -219,12 +219,12 @@ class _MutationTester:
                 f"to be {plan.expect[non_valid[0]]}"
             )
             raise UserError(f"{plan.path or plan.name}: {message}")
-        self._plan, self._overrides, self._executor = plan, overrides, executor
+        self._plan = plan
+        self._overrides = overrides
+        self._executor = executor
         workload = components.build_workload(plan)
-        self._checkers, self._operations = (
-            workload.checkers,
-            workload.workload_operations or workload.required_operations,
-        )
+        self._checkers = workload.checkers
+        self._operations = workload.workload_operations or workload.required_operations
         self._actions = build.assemble_test(plan).driver_config.nemesis.required_actions
         self._baseline_failure = ""  # The headline of a failed run without mutations.
 
@@ -370,7 +370,8 @@ class _MutationTester:
 
 def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutcome:
     """Run a plan with the task's anomaly injected, if it has one, without saving any files."""
-    plan, hook = task.plan, None
+    plan = task.plan
+    hook = None
     if task.mutation:
         builtin_reads = build.build_plan(plan).read_operations
         custom_reads = find_custom_read_ops(plan.workload.options.get("operations", {}))

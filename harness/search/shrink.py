@@ -67,13 +67,15 @@ from weaklink.harness.store.run_result import (
 from weaklink.harness.store.signature import FailureSignature
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
-MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR = (10.0, 20)
+MIN_TRIAL_TIMEOUT_S = 10.0
+TRIAL_TIMEOUT_FACTOR = 20
 CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run to measure its failure rate.
 # The fraction of the time that is reserved for shrinking the schedule of simulated programs.
 SCHEDULE_TIME_FRACTION = 0.4
 # The elapsed time that shrinking may take on a busy machine, as a multiple of its CPU time limit.
 # A campaign has a deadline, and gives the shrinker at most half of the remaining time.
-MAX_SLOWDOWN, MAX_CAMPAIGN_SLOWDOWN = 10, 2
+MAX_SLOWDOWN = 10
+MAX_CAMPAIGN_SLOWDOWN = 2
 
 
 class _TrialTimeout(BaseException):
@@ -155,7 +157,8 @@ def _start_stopwatch(driver: DriverKind, max_slowdown: float) -> Callable[[], fl
     The `sim` driver runs in this process, so its CPU time counts, or the elapsed time divided by
     `max_slowdown` if that is more. Other drivers wait for processes, so elapsed time counts.
     """
-    start, cpu_start = time.monotonic(), time.process_time()
+    start = time.monotonic()
+    cpu_start = time.process_time()
     if driver is not DriverKind.SIM:
         return lambda: time.monotonic() - start
     return lambda: max(time.process_time() - cpu_start, (time.monotonic() - start) / max_slowdown)
@@ -194,7 +197,8 @@ def shrink_saved_run(
         timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
         accepted_failures=accepted_failures,
     )
-    path, overrides = run_dir / SHRUNK_PLAN_FILE, plan_loader.PlanOverrides(results_dir=results_dir)
+    path = run_dir / SHRUNK_PLAN_FILE
+    overrides = plan_loader.PlanOverrides(results_dir=results_dir)
 
     def fraction_spent(budget_fraction: float = 1 - SCHEDULE_TIME_FRACTION * has_schedule) -> float:
         return seconds_spent() / max(search_time_s * budget_fraction, 1e-9)
@@ -422,7 +426,8 @@ class _TrialRunner:
         timeout_s: float,
         accepted_failures: Mapping[str, str] = {},
     ) -> None:
-        self._signature, self._timeout_s = signature, timeout_s
+        self._signature = signature
+        self._timeout_s = timeout_s
         self._original = self.best = original
         self.run_count = 0
         self.accepted_failures = accepted_failures

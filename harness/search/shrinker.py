@@ -208,7 +208,8 @@ class _Shrinker:
         self, original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
     ) -> None:
         self.best = self._original = original
-        self._reproduce, self._budget_used = reproduce, budget_used
+        self._reproduce = reproduce
+        self._budget_used = budget_used
         self._rng = Random(original.plan.seed)
         self._tried: set[int] = set()
 
@@ -219,7 +220,8 @@ class _Shrinker:
         """
         for plan in filter(None, plans):
             self._tried.add(hash(repr(plan)))
-            run, original = self._reproduce(plan), self._original
+            run = self._reproduce(plan)
+            original = self._original
             if (
                 run
                 and run.fault_count <= original.fault_count
@@ -349,7 +351,8 @@ def shrink_schedule_choices(
             try_removing({name for name in remaining if name.split()[1] == kind})
     size = len(remaining)
     while size > 1 and has_time_left():
-        size, names = (size + 1) // 2, list(remaining)
+        size = (size + 1) // 2
+        names = list(remaining)
         for start in reversed(range(0, len(names), size)):  # Later choices affect less of the run.
             if len(chunk := set(names[start : start + size])) < len(remaining):
                 try_removing(chunk)
@@ -377,9 +380,9 @@ def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
     for noun, (before, after) in sizes.items():
         if isinstance(before, int) and isinstance(after, int) and after < before:
             removals.append(f"{before - after} of {before} {noun}")
-    options = {*original.driver_options} - {*shrunk_plan.driver_options, "schedule_depth"}
-    options |= {*original.workload.options} - {*shrunk_plan.workload.options}
-    options |= {*original.overrides} - {*shrunk_plan.overrides}
+    options = set(original.driver_options) - {*shrunk_plan.driver_options, "schedule_depth"}
+    options |= set(original.workload.options) - set(shrunk_plan.workload.options)
+    options |= set(original.overrides) - set(shrunk_plan.overrides)
     return (*removals, *(f"the option {name}" for name in sorted(options)))
 
 
@@ -465,7 +468,8 @@ def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
     With a lower threshold, such as the snapshot interval, fewer operations reach the same state.
     """
-    plan, lowered = run.plan, sample_low_thresholds(_find_reachable_thresholds(run), rng)
+    plan = run.plan
+    lowered = sample_low_thresholds(_find_reachable_thresholds(run), rng)
     if not lowered:
         return None
     ops, counterexample = plan.ops, _find_counterexample_ops(run)
@@ -495,7 +499,8 @@ class _ProbabilisticDeletion:
     """
 
     def __init__(self, field: str, estimate_priors: Callable[[FailingRun], list[float]]) -> None:
-        self._field, self._estimate_priors = field, estimate_priors
+        self._field = field
+        self._estimate_priors = estimate_priors
         self._posteriors: dict[str, float] = {}
         self._last_deleted: dict[str, float] = {}  # Each item's probability of being needed.
 
@@ -508,7 +513,9 @@ class _ProbabilisticDeletion:
         if not items:
             return None
         names = [repr(item) for item in items]
-        if self._last_deleted and self._last_deleted.keys() <= {*names}:  # The last attempt missed.
+        if self._last_deleted and self._last_deleted.keys() <= set(
+            names
+        ):  # The last attempt missed.
             p_any_needed = 1 - prod(1 - p_needed for p_needed in self._last_deleted.values())
             self._posteriors |= {
                 name: p_needed / p_any_needed for name, p_needed in self._last_deleted.items()
@@ -540,7 +547,8 @@ def _estimate_op_priors(run: FailingRun) -> list[float]:
     Operations in the counterexample almost certainly are. Of the others, writes and operations on
     the counterexample's keys get higher estimates.
     """
-    ops, counterexample = run.plan.ops or (), _find_counterexample_ops(run)
+    ops = run.plan.ops or ()
+    counterexample = _find_counterexample_ops(run)
     keys = [ops[i].key for i in counterexample]
     reads = () if run.plan.has_custom_operations else READ_OPS
     weights = [(5 if op.key in keys else 1) * (1 if op.f in reads else 3) for op in ops]
@@ -577,7 +585,8 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     others = [f for f in candidates if f.name == anchor.name and f is not anchor]
     others.sort(key=lambda f: abs(_fault_start(f) - _fault_start(anchor)))
     group = [anchor, *others[: len(others) if misses % 3 == 0 else 1]]
-    begin, end = min(map(_fault_start, group)), max(map(_fault_end, group))
+    begin = min(map(_fault_start, group))
+    end = max(map(_fault_end, group))
     if end - begin > max(MAX_MERGED_DURATION, *(_fault_end(f) - _fault_start(f) for f in group)):
         return None
     merged = ComponentSpec(
@@ -770,7 +779,8 @@ def _make_ops_explicit(run: FailingRun) -> Plan | None:
     replay given operations, the list has only their start times. Return None if the run has more
     than MAX_SCHEDULED_OPS operations.
     """
-    plan, invoked = run.plan, [call.invoke for call in run.history.calls]
+    plan = run.plan
+    invoked = [call.invoke for call in run.history.calls]
     if len(invoked) > MAX_SCHEDULED_OPS:
         return None
     plan = replace(plan, burst_on_role_change=0)
@@ -799,7 +809,8 @@ def _find_counterexample_ops(run: FailingRun) -> set[int]:
 
     This relies on each client executing its operations in the listed order.
     """
-    plan, indexes = run.plan, set()
+    plan = run.plan
+    indexes = set()
     pending: dict[int | None, deque[int]] = defaultdict(deque)
     for i, op in enumerate(plan.ops or ()):
         pending[op.client].append(i)
@@ -836,7 +847,8 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
     for op in history.ops:
         if op.process != "nemesis" or not isinstance(op.value, dict):
             continue
-        name, state = str(op.value.get("package") or op.value.get("fault")), op.value.get("state")
+        name = str(op.value.get("package") or op.value.get("fault"))
+        state = op.value.get("state")
         if state is None:
             invoke_times[name], requested_targets[name] = op.time, op.value.get("targets")
             trigger_times[name] = op.value.get("trigger_time")

@@ -39,7 +39,8 @@ from weaklink.harness.properties.watch_periods import SIMULATED_SETTLE
 from weaklink.harness.protocols.decoder import ErrorScope
 from weaklink.harness.protocols.registry import DECODERS
 
-DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
+DEFAULT_TIME_LIMIT = 3 * SECOND
+MAX_RATE = 8.0
 # The long delays outlast common timeouts and leases, which are at most 30 s.
 DURATIONS = {
     StepEffect.DELAY_REPLY: 35 * SECOND,
@@ -78,11 +79,15 @@ EFFECT_COSTS = {
     StepEffect.OUTAGE: 3,
     StepEffect.SILENCE: 4,
 }
-BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
-_REPETITION_COST, _ORDINALS = 2, {2: "second", 3: "third"}
+BACKGROUND_COST = 8
+_SINGLE_OCCURRENCE_COST = 3
+SECOND_FAULT_COST = 6
+_REPETITION_COST = 2
+_ORDINALS = {2: "second", 3: "third"}
 MIN_LABELS_WITH_IDS = 4
 # A worker that misses the loss of the connection on which it waits stops for good.
-DISCONNECTIONS, WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
+DISCONNECTIONS = (StepEffect.OUTAGE, StepEffect.SILENCE)
+WAITING_COST = 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
 # At a database or broker, these are tried once for each kind of step.
 _CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, StepEffect.PERSISTENT_ERROR, *DISCONNECTIONS)
@@ -275,7 +280,8 @@ def list_cases(
             case_cost = cost - discount + EFFECT_COSTS.get(effect, 0)
             key = get_equivalence_key(event, placed)
             if effect in DISCONNECTIONS and event.step in waiting:
-                step, case_cost = event.step, WAITING_COST
+                step = event.step
+                case_cost = WAITING_COST
                 if event.protocol in DATASTORES:
                     key = step.sender, step.receiver, step.request.partition(" ")[0], effect
             if effect is not StepEffect.OUTAGE:  # That one hits all pools at once.
@@ -287,7 +293,7 @@ def list_cases(
     for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
         if is_selected(case):
             distinct.setdefault(key, case)
-    return [*distinct.values()]
+    return list(distinct.values())
 
 
 def find_waiting_steps(events: Iterable[StepEvent]) -> set[Step]:
@@ -337,7 +343,8 @@ def _postpone_until_warm(
 
 def get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:
     """Return a value that is equal for the faults of which only one is tried."""
-    fault, step = placed.fault, event.step
+    fault = placed.fault
+    step = event.step
     if event.protocol not in DATASTORES:  # Timeouts and retries are usually set for each call.
         is_sampled = fault.effect is StepEffect.FRAGMENT_REPLY
     elif fault.effect is StepEffect.ERROR:
@@ -369,7 +376,8 @@ def _select_events(
 
     def select(occurrences: Sequence[StepEvent]) -> StepEvent:
         # The first occurrence often finds a cold cache, or an empty table.
-        first, second = occurrences[0], occurrences[:2][-1]
+        first = occurrences[0]
+        second = occurrences[:2][-1]
         # However, a fault during the workload has more to disturb than a fault after it.
         return first if first.time < time_limit <= second.time else second
 

@@ -62,7 +62,8 @@ class ShellSessionLog:
         accesses = self._command_set.access_set(invocation, completion)
         position = None if completion.position is UNSET else completion.position
         position_text = "" if position is None else self._command_set.format_position(position)
-        remark, stale = "", False
+        remark = ""
+        stale = False
         if position is not None:
             remark, stale = self._check_staleness(accesses.reads, position, completion.node)
             self._record_writes(accesses.writes, position)
@@ -148,10 +149,8 @@ class ShellSessionLog:
             return "no commands yet"
         rows = [("time", "node", "command", "response", "at")]
         for e in sorted(self.entries, key=lambda entry: entry.time):
-            command, response = (
-                truncate_end(e.command, MAX_CELL_WIDTH) or "*",
-                truncate_end(e.response, MAX_CELL_WIDTH),
-            )
+            command = truncate_end(e.command, MAX_CELL_WIDTH) or "*"
+            response = truncate_end(e.response, MAX_CELL_WIDTH)
             rows.append((f"{e.time / SECOND:.1f} s", e.node, command, response, e.position))
         return format_table(rows)
 

@@ -43,7 +43,8 @@ UNFINISHED = -1  # The exit code of a run that has no results.
 SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
 MAX_SESSION_LENGTH = timedelta(hours=20)  # A single campaign may exceed this.
 # See _is_in_earlier_session.
-MIN_LOOPED_CAMPAIGN_LENGTH, MAX_LOOP_GAP = (timedelta(minutes=10), timedelta(minutes=1))
+MIN_LOOPED_CAMPAIGN_LENGTH = timedelta(minutes=10)
+MAX_LOOP_GAP = timedelta(minutes=1)
 
 AwareDatetime = Annotated[datetime, Meta(tz=True)]
 RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
@@ -286,7 +287,7 @@ def group_into_sessions(
     Runs are grouped from newest to oldest. This keeps the latest session whole, whatever ran in the
     hours before it.
     """
-    tallies = [*campaigns]
+    tallies = list(campaigns)
     counted = {directory for tally in tallies for directory in tally.directories}
     tallies += [
         _tally_single_run(run)

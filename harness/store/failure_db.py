@@ -98,7 +98,7 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
             return
         with exclusive_lock(results_dir):
             records = load_failures(results_dir)
-            for signature, failure in [*records.items()]:
+            for signature, failure in list(records.items()):
                 if now - (campaign_stats.parse_datetime(failure.last) or now) > RETENTION_PERIOD:
                     del records[signature]
             write_json(results_dir / FAILURES_FILE, records)

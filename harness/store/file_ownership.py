@@ -77,7 +77,7 @@ def list_outputs(directory: Path) -> set[str]:
     """
     has_results = is_results_directory(directory)
     names = set(_RESULTS_ENTRIES if has_results else ())
-    for entry in [*os.scandir(directory)]:
+    for entry in list(os.scandir(directory)):
         with suppress(OSError):
             if entry.is_dir(follow_symlinks=False):
                 runs = filter(

@@ -82,7 +82,8 @@ def read_messages(run_dir: Path) -> Iterator[LoggedMessage]:
     path = run_dir / MESSAGES_FILE
     if not path.exists():
         return
-    decode, total_bytes = json.Decoder(LoggedMessage).decode, 0
+    decode = json.Decoder(LoggedMessage).decode
+    total_bytes = 0
     try:
         with gzip.open(BytesIO(safe_read_bytes(path))) as file:
             for line in iter(partial(file.readline, MAX_LINE_BYTES), b""):

@@ -65,7 +65,8 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
     Raises:
         UserError: If the log cannot be read, or is a link that leads out of `run_dir`.
     """
-    log_path, times_path = run_dir / node / NODE_LOG_FILE, run_dir / node / LOG_TIMES_FILE
+    log_path = run_dir / node / NODE_LOG_FILE
+    times_path = run_dir / node / LOG_TIMES_FILE
     ensure_inside(run_dir, log_path, times_path)
     text = _ANSI_COLOR.sub("", safe_read_bytes(log_path).decode(errors="replace"))
     texts = [line.removesuffix("\r") for line in text.removesuffix("\n").split("\n") if text]
@@ -120,7 +121,8 @@ def _timestamp_from_prefixes(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]
     time = 0
     for text in texts:
         if match := _TIMESTAMP_PREFIX.match(text):
-            time, text = round(float(match[1]) * SECOND), text[match.end() :]
+            time = round(float(match[1]) * SECOND)
+            text = text[match.end() :]
         yield time, text
 
 
@@ -171,7 +173,9 @@ class LogGrowthTracker:
         counts: dict[NodeId, int | None] = dict.fromkeys(self._samples)
         for node, samples in self._samples.items():
             with suppress(OSError, UserError):
-                path, lines, line_samples = Path(self._log_paths[node]), 0, []
+                path = Path(self._log_paths[node])
+                lines = 0
+                line_samples = []
                 log = safe_read_bytes(path)
                 for (start, _), (end, time) in pairwise(samples):
                     lines += log.count(b"\n", start, end)

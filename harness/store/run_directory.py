@@ -117,7 +117,8 @@ class RunDirectory:
         """
         if HISTORY_FILE in self.write_errors:  # Do not leave a gap in the history.
             return
-        line, written = encode_jsonl_line(op), 0
+        line = encode_jsonl_line(op)
+        written = 0
         with self._recording_write_errors(HISTORY_FILE):
             try:
                 while written < len(line):

@@ -29,7 +29,9 @@ from weaklink.harness.store.run_directory import (
 FAILURES_FILE = "failures.json"
 
 NEW, REGRESSED, ONGOING = "new", "regressed", "ongoing"  # Seen in the latest session.
-NOT_SEEN, NOT_RUN, RESOLVED = "not seen", "not run", "resolved"
+NOT_SEEN = "not seen"
+NOT_RUN = "not run"
+RESOLVED = "resolved"
 ACCEPTED = "accepted"  # Seen in the latest session, by a search that accepts it.
 TRIAGE_STATES = (NEW, REGRESSED, ONGOING, ACCEPTED, NOT_SEEN, NOT_RUN, RESOLVED)
 
@@ -223,7 +225,8 @@ class _FailureTracker:
     """
 
     def __init__(self, signature: str, *, is_known: bool) -> None:
-        self.signature, self.state = signature, ONGOING if is_known else ""
+        self.signature = signature
+        self.state = ONGOING if is_known else ""
         self.failed: Counter[str] = Counter()  # Failing runs, by configuration.
         self.passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
         self.passed_since: Counter[str] = Counter()  # Passing runs after it.
@@ -335,7 +338,8 @@ def _explain_state(
         if tracker.signature in session.failures
     ]
     session = tallies[-1]
-    stats, retried = sightings[-1], session.retried.get(tracker.signature, [])
+    stats = sightings[-1]
+    retried = session.retried.get(tracker.signature, [])
     if tracker.state == ACCEPTED:
         return [f"Seen in {pluralize(stats.runs, 'run')}."]
     is_fixed = bool(retried) and not any(retried)
@@ -373,7 +377,8 @@ def _explain_state(
             *sentences,
             f"No run of {plans} passed." if was_run else f"None of {plans} was run.",
         ]
-    failed, passed = tracker.failed.total(), tracker.passed_since.total()
+    failed = tracker.failed.total()
+    passed = tracker.passed_since.total()
     if passed:
         before = pluralize(failed + tracker.passed.total(), "run")
         sentences.append(

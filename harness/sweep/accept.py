@@ -160,7 +160,7 @@ def _accept_sweep_findings(
 
 
 def _describe(findings: Sequence[SweepFinding]) -> list[str]:
-    return [*dict.fromkeys(f"{it.request or 'under load'}: {it.outcome}" for it in findings)]
+    return list(dict.fromkeys(f"{it.request or 'under load'}: {it.outcome}" for it in findings))
 
 
 def _load_sweep_states(swept: Path, results_dir: Path) -> dict[Path, SweepState]:

@@ -81,7 +81,7 @@ def sweep(
         selection,
         list_only=list_only,
         fail_fast=fail_fast,
-        command=[*map(str, command)],
+        command=list(map(str, command)),
         is_isolated=isolated,
         is_thorough=thorough,
         has_strict_coverage=strict_coverage,

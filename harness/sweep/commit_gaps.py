@@ -21,7 +21,8 @@ def find_commit_gaps(
     samples: Sequence[RequestObservation], recording: ScenarioRecording
 ) -> Iterator[Gap]:
     """Yield a gap for each store to which a request may commit more often than steps separate."""
-    label, steps = samples[0].request.label, max(map(_count_steps, samples))
+    label = samples[0].request.label
+    steps = max(map(_count_steps, samples))
     for store in recording.stores.embedded:
         count = _count_own_commits(store, samples, recording.idle_commits)
         if count is None and not steps and _always_changes(store, samples, recording):

@@ -22,7 +22,8 @@ _VOLATILE = (
 
 def find_unknown_databases(plan: Plan, events: Sequence[StepEvent]) -> dict[str, str]:
     """Return the protocol of each service that answers queries, but has no database URL."""
-    system, rules = _build_system(plan), IgnoreRules(plan.observe.ignore)
+    system = _build_system(plan)
+    rules = IgnoreRules(plan.observe.ignore)
     servers = {(it.step.receiver, it.protocol) for it in events}
     return {
         receiver: protocol
@@ -42,11 +43,13 @@ def is_proxy(service: str, events: Sequence[StepEvent]) -> bool:
 
 def add_databases(plan: Plan, names: Collection[str]) -> Plan:
     """Start the project, and return its plan with the ports and logins of these databases."""
-    system, observed = _build_system(plan), observe_project(plan)
+    system = _build_system(plan)
+    observed = observe_project(plan)
     services = dict(plan.system.options.get("services") or {})
     for name in names:
         member = system.container_project.containers[system.services[name][0]].service
-        seen, key = observed[member], member if member in services else name
+        seen = observed[member]
+        key = member if member in services else name
         if seen.protocol in DATABASE_PROTOCOLS and name not in (
             plan.workload.options.get("service"),
         ):
@@ -67,7 +70,7 @@ def find_volatile_databases(
 ) -> dict[str, str]:
     """Return the Redis servers that are not known to survive a crash, each with that reason."""
     receivers = {it.step.receiver for it in events if it.protocol == "redis"}
-    return dict.fromkeys(sorted(receivers - {*durable}), _VOLATILE)
+    return dict.fromkeys(sorted(receivers - set(durable)), _VOLATILE)
 
 
 def _build_system(plan: Plan) -> ComposeSystem:

@@ -162,7 +162,7 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
             else "Allow more time with `--max-time`, or continue the sweep with `--resume`.",
         )
     is_empty_shard = coverage.has_other_shards and not statuses
-    if {*statuses} <= {SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED} and not is_empty_shard:
+    if set(statuses) <= {SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED} and not is_empty_shard:
         remedy = (
             "Have the scenario send a write, or name a GET with `--request`. Pass each address to "
             "the programs with a placeholder, so that steps are found."
@@ -204,7 +204,7 @@ def _find_missed_writes(coverage: SweepCoverage) -> list[Step]:
             and all(_recurs(fault.step, attempt, recorded) for attempt in entry.missed_attempts)
         ):
             missed[fault.step] = None
-    return [*missed]
+    return list(missed)
 
 
 def _recurs(step: Step, attempt: Collection[Step], recorded: Collection[Step]) -> bool:
@@ -247,7 +247,7 @@ def _is_housekeeping(flow: TrafficFlow, coverage: SweepCoverage) -> bool:
     return flow.sender != CLIENTS and any(
         (other.sender, other.receiver, other.port) == (flow.sender, flow.receiver, flow.port)
         and 0 < flow.message_count <= other.message_count
-        and {*flow.message_sizes} <= {*other.message_sizes}
+        and set(flow.message_sizes) <= set(other.message_sizes)
         for other in coverage.idle.traffic.flows
     )
 
@@ -256,7 +256,8 @@ def _make_flow_gap(flow: TrafficFlow) -> Gap:
     if flow.kind is TrafficKind.BLOCKED:
         remedy = suggest_stub(flow.receiver, flow.port, flow.stub)
         return Gap(GapCode.CALL_BLOCKED, _fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow), remedy)
-    code, remedy = GapCode.TRAFFIC_NOT_INTERCEPTED, _FLOW_REMEDIES[flow.kind]
+    code = GapCode.TRAFFIC_NOT_INTERCEPTED
+    remedy = _FLOW_REMEDIES[flow.kind]
     if flow.kind is TrafficKind.AMBIGUOUS:
         code = GapCode.REQUESTS_NOT_DISTINGUISHED
     description = _FLOW_DESCRIPTIONS[flow.kind] + (": {reason}" if flow.reason else "")

@@ -15,7 +15,8 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.sweep.gaps import ObservedActivity
 
 # An idle run is longer than the recording, so it has at least as many heartbeats despite jitter.
-DURATION_FACTOR, EXTRA_SECONDS = 1.25, 2
+DURATION_FACTOR = 1.25
+EXTRA_SECONDS = 2
 
 
 def observe_idle_run(plan: Plan, duration: Nanos, executor: ExecutorConfig) -> ObservedActivity:

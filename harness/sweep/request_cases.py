@@ -74,7 +74,7 @@ def list_request_cases(
     waiting &= {it.step for it in (*model.recording.idle_steps, *last_events)}
     waiting |= sweep_cases.find_waiting_steps(traced)  # The deliveries.
     from_children = {it.step for it in model.recorded_steps if it.is_from_child}
-    reads = {*filter(model.cannot_write, model.targets)}
+    reads = set(filter(model.cannot_write, model.targets))
     empty_reads = _find_empty_reads(sites)
     cases: list[tuple[SweepCase, Hashable]] = []
     for site in sites:
@@ -85,7 +85,9 @@ def list_request_cases(
             # One request can race with its own job, as when that is enqueued before the commit.
             effects += [StepEffect.HOLD] * (event.step.receiver != DISK)
         for placed in sweep_cases.place_faults(event, effects, targets):
-            case, effect, step = _make_case(model, site, placed), placed.fault.effect, event.step
+            case = _make_case(model, site, placed)
+            effect = placed.fault.effect
+            step = event.step
             key = _get_equivalence_key(site, placed, is_read=site.request in reads)
             if effect in sweep_cases.DISCONNECTIONS and step in waiting:
                 case = replace(case, cost=sweep_cases.WAITING_COST)
@@ -109,7 +111,7 @@ def list_request_cases(
     for case, key in sorted(cases, key=lambda pair: rank(pair[0])):
         if is_selected(case):
             distinct.setdefault(key, case)
-    return [*distinct.values()]
+    return list(distinct.values())
 
 
 def _is_commit_point(event: StepEvent) -> bool:
@@ -199,7 +201,8 @@ def _find_empty_reads(sites: Sequence[_FaultSite]) -> set[tuple[RequestId, Step]
 
 
 def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> SweepCase:
-    event, effect = site.event, placed.fault.effect
+    event = site.event
+    effect = placed.fault.effect
     cost = sweep_cases.KIND_COSTS[event.kind] + sweep_cases.EFFECT_COSTS.get(effect, 0)
     if effect in _UNCERTAIN_CALL_COSTS and _is_call_with_effects(event):
         cost = _UNCERTAIN_CALL_COSTS[effect]
@@ -222,8 +225,10 @@ def _is_call_with_effects(event: StepEvent) -> bool:
 
 def _get_equivalence_key(site: _FaultSite, placed: PlacedFault, *, is_read: bool) -> Hashable:
     """Return a value that is equal for the faults of which only one is tried."""
-    event, fault = site.event, placed.fault
-    link, effect = (event.step.sender, event.step.receiver), fault.effect
+    event = site.event
+    fault = placed.fault
+    link = (event.step.sender, event.step.receiver)
+    effect = fault.effect
     scope = site.request, site.is_housekeeping
     if is_read:  # Only the recovery is at stake.
         return link, effect, fault.error
@@ -260,12 +265,16 @@ def _number_calls(
     model: ScenarioModel, observed: RequestObservation
 ) -> Iterator[tuple[tuple[StepKey, int], _FaultSite]]:
     """Yield each step with its number. One that shares its label with a poll gets an anchor."""
-    polled, label = {key[:2] for key in model.idle_keys}, observed.request.label
-    calls, writes = Counter[StepKey](), Counter[str]()
+    polled = {key[:2] for key in model.idle_keys}
+    label = observed.request.label
+    calls = Counter[StepKey]()
+    writes = Counter[str]()
     anchors: dict[str, StepAnchor] = {}  # By sender.
     since_anchor = Counter[Hashable]()
     for position, traced in enumerate(observed.steps):
-        event, step, anchor = replace(traced, time=position), traced.step, None
+        event = replace(traced, time=position)
+        step = traced.step
+        anchor = None
         if step.sender == CLIENTS and generalize_labels(label, step.request) == label:
             event = replace(event, step=replace(step, request=label))
         if (step, event.is_reply) not in polled:
@@ -342,7 +351,7 @@ def select_load_cases(
             selected[case] = case
         elif fault.effect in _LOAD_EFFECTS and fault.step.sender != CLIENTS:
             selected.setdefault((fault.step.sender, fault.step.receiver, fault.effect), case)
-    return [*selected.values()]
+    return list(selected.values())
 
 
 def make_case_spec(case: SweepCase, effect_timeout: Nanos) -> CaseSpec:

@@ -853,7 +853,8 @@ def check_final_states_and_logs_are_saved(has_log: bool = True) -> ScenarioCorou
     yield from expect_ok("put", "kept", node="n2")
     yield from inject(KillNode("n3"))
     run = yield EndRun()
-    result, directory = run.driver_result, run.directory
+    result = run.driver_result
+    directory = run.directory
     assert sorted(result.node_states) == ["m1", "n1", "n2"], result.node_states
     state = result.node_states["n1"]
     assert (

@@ -205,7 +205,7 @@ def derive_identity(name: str, node: NodeId, replica: int, model: ComposeModel) 
 
 
 def _get_sysctls(service: ServiceConfig) -> list[tuple[str, Any]]:
-    return [*(service.get("sysctls") or {}).items()]
+    return list((service.get("sysctls") or {}).items())
 
 
 def derive_builds(model: ComposeModel, names: Collection[str]) -> dict[str, Mapping[str, Any]]:
@@ -269,7 +269,9 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
         config["deploy"] = {"resources": resources}
     if "security_opt" in config:
         config["security_opt"] = [_locate_profile(it, model) for it in config["security_opt"]]
-    config["volumes"], volumes, copies = [], [], []
+    config["volumes"] = []
+    volumes = []
+    copies = []
     changeable = [
         mount["source"]
         for other in model.services.values()
@@ -289,8 +291,9 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
             copies.append({**mount, "source": unescape(mount["source"]), "bind": {}})
         else:
             config["volumes"].append(mount)
-    builder, health = _find_builder(name, model), service.get("healthcheck") or {}
-    test = ["NONE"] if health.get("disable") else [*map(unescape, health.get("test") or ())]
+    builder = _find_builder(name, model)
+    health = service.get("healthcheck") or {}
+    test = ["NONE"] if health.get("disable") else list(map(unescape, health.get("test") or ()))
     return ContainerSpec(
         service=name,
         image=_name_built_image(_derive_build(builder)) if builder else service["image"],
@@ -315,7 +318,8 @@ def _list_file_mounts(service: ServiceConfig, model: ComposeModel) -> Iterator[d
         ("configs", model.configs, "/"),
     ):
         for reference in service.get(key, ()):
-            name, mode = reference["source"], reference.get("mode", _DEFAULT_FILE_MODE)
+            name = reference["source"]
+            mode = reference.get("mode", _DEFAULT_FILE_MODE)
             owners = (
                 int(it) if (it := str(reference.get(k))).isdecimal() else 0 for k in ("uid", "gid")
             )

@@ -137,7 +137,8 @@ class EtcdContainers(ContainerProgram):
         from weaklink.systems.databases.etcd import EtcdSystem
 
         self._etcd = etcd = EtcdSystem(self.nodes, options)
-        self.supports, self.roles = etcd.supports - {REPLACE_NODE}, etcd.roles
+        self.supports = etcd.supports - {REPLACE_NODE}
+        self.roles = etcd.roles
         self.client_settings = etcd.client_settings
         patterns = etcd.node_settings.fatal_log_patterns
         self.node_settings = replace(self.node_settings, fatal_log_patterns=patterns)
@@ -273,7 +274,8 @@ class _Layout:
         self, options: ComposeOptions, model: ComposeModel, command: ServiceCommand | None
     ) -> None:
         """Select the services, and name their nodes. Raises OptionErrors."""
-        self._options, self.model = options, model
+        self._options = options
+        self.model = model
         self._command = command
         raise_errors(self._check_names())
         self._stubs = {k: v for k, v in options.services.items() if isinstance(v, StubService)}
@@ -323,14 +325,15 @@ class _Layout:
 
     def _check_names(self) -> Iterator[OptionError]:
         """Yield an error for each unknown service that the plan names."""
-        known = {*self.model.services}
+        known = set(self.model.services)
         for index, name in enumerate(self._options.exclude):
             if name not in known:
                 yield _unknown_service_error(("exclude", index), name, known)
 
     def _check_services(self) -> Iterator[OptionError]:
         """Yield the errors of the services that are selected."""
-        options, known = self._options, {*self._service_of, *self._service_of.values()}
+        options = self._options
+        known = {*self._service_of, *self._service_of.values()}
         configs = self._list_container_configs()
         for name, service in options.services.items():
             if name not in (*known, *configs, *options.exclude):
@@ -396,7 +399,8 @@ class _Layout:
         return [name for name, it in self._service_of.items() if service in (name, it)]
 
     def _find_endpoint(self, member: str) -> Endpoint:
-        config, additions = self.model.services.get(member, {}), self._get_additions(member)
+        config = self.model.services.get(member, {})
+        additions = self._get_additions(member)
         login = find_project_logins(self.model)[additions.login] if additions.login else None
         config = _add_environment(config, additions.environment)
         found = find_endpoint(config, self.model, additions.protocol or "", login)
@@ -446,7 +450,8 @@ class _Layout:
         self, member: str, nodes: Sequence[NodeId], placeholders: Mapping[str, str]
     ) -> ContainerProgram:
         """Create the adapter of a service from its first member."""
-        config, additions = self._configs[member], self._get_additions(member)
+        config = self._configs[member]
+        additions = self._get_additions(member)
         endpoint = self._find_endpoint(member)
         raise_errors(check_placeholders(("environment",), additions.environment, placeholders))
         if not endpoint.ports and (additions.client or additions.etcd):
@@ -481,7 +486,7 @@ class _Layout:
     @staticmethod
     def _list_plan_dependencies(service: object) -> list[str]:
         names = getattr(service, "depends_on", None) or ()
-        return [names] if isinstance(names, str) else [*names]
+        return [names] if isinstance(names, str) else list(names)
 
     def _list_dependencies(self, member: str) -> dict[str, StartCondition]:
         """Return the members that must be started or ready before a member starts."""
@@ -682,7 +687,8 @@ def find_restart_limits(config: ServiceConfig) -> RestartLimits:
     deployed = (config.get("deploy") or {}).get("restart_policy") or {}
     condition, _, count = (config.get("restart") or "").partition(":")
     if not condition:
-        condition, count = deployed.get("condition"), deployed.get("max_attempts")
+        condition = deployed.get("condition")
+        count = deployed.get("max_attempts")
     return RestartLimits(only_on_failure=condition == "on-failure", max_restarts=int(count or 0))
 
 

@@ -120,12 +120,14 @@ class ReplicaCatchUp:
             or reply.successor_last_seq != node.store.last_seq
         ):
             return []
-        node.has_compared_logs, self.target_seq = True, reply.last_seq
+        node.has_compared_logs = True
+        self.target_seq = reply.last_seq
         return [*self._truncate_log(reply.common_seq), *self.finish_if_caught_up(now)]
 
     def _truncate_log(self, common_seq: int) -> list[Effect]:
         """Discard the log entries after `common_seq`, and persist the truncation."""
-        node, store = self.node, self.node.store
+        node = self.node
+        store = self.node.store
         if common_seq >= store.last_seq:
             return []
         message = f"{node.node_id} would lose entries {common_seq + 1} to {store.last_seq}"
@@ -148,7 +150,8 @@ class ReplicaCatchUp:
         node.is_synced = True
         self.read_path.reset(node.store.last_seq)
         effects = [*node.request_lease(now), *node.commit_at_tail(now)]
-        deferred, self.deferred_sync = self.deferred_sync, None
+        deferred = self.deferred_sync
+        self.deferred_sync = None
         return (
             effects + self.on_log_sync_request(node.position.successor, deferred, now)
             if deferred
@@ -169,7 +172,8 @@ class ReplicaCatchUp:
 
     def _make_catch_up_request(self) -> Effect:
         """Return the message that asks another replica for the next batch of log entries."""
-        node, position = self.node, self.node.position
+        node = self.node
+        position = self.node.position
         source = position.successor if position.is_member else position.tail
         return Send(source, CatchUpRequest(node.epoch, self.request_id, node.store.epoch_ends()))
 
@@ -182,7 +186,9 @@ class ReplicaCatchUp:
         entries. If the requester is joining as the new head, its successor answers, and sends all
         entries. The successor's log cannot grow until the new head accepts updates.
         """
-        node, store, position = self.node, self.node.store, self.node.position
+        node = self.node
+        store = self.node.store
+        position = self.node.position
         is_joining_head = (
             source == position.predecessor == position.config.joining and source == position.head
         )
@@ -223,7 +229,8 @@ class ReplicaCatchUp:
         If the log is still too far behind, request the next batch. A reply to an outdated request
         is ignored.
         """
-        node, store = self.node, self.node.store
+        node = self.node
+        store = self.node.store
         if not self._needs_state_transfer or reply.request_id != self.request_id:
             return []
         effects = self._truncate_log(reply.common_seq)

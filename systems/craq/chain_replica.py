@@ -74,7 +74,9 @@ class SuccessorLink:
         `common_seq` is the sequence number of the last entry that both nodes have. Sending starts
         with the entry after that one.
         """
-        self.next_seq, self.acked_seq, self._last_activity_at = common_seq + 1, common_seq, now
+        self.next_seq = common_seq + 1
+        self.acked_seq = common_seq
+        self._last_activity_at = now
 
     def send_entry(self, entry: ChainEntry) -> list[Effect]:
         """Return the effect that sends a new log entry to the next node in the chain.
@@ -248,7 +250,9 @@ class ChainReplica:
 
     def _evaluate_request(self, request: Request) -> UpdateOutcome:
         """Compute the writes and the reply of an update request, without applying them."""
-        f, key, value = request.f, request.key, request.value
+        f = request.f
+        key = request.key
+        value = request.value
         if f == TXN:
             return evaluate_txn(value, self.latest_version)
         if f not in ("write", "cas"):

@@ -252,7 +252,8 @@ class ChainInvariants:
     def _check_has_committed(self, node: ChainReplica) -> None:
         """Check that the node's log contains every entry that its chain has committed."""
         committed = self.committed[node.log_chain_id]
-        log, num_committed = node.store.log, len(committed)
+        log = node.store.log
+        num_committed = len(committed)
         if len(log) < num_committed:
             raise InvariantViolationError(
                 f"{node.node_id}, {node.position.role} of epoch {node.epoch}, has lost "
@@ -284,7 +285,8 @@ class ChainInvariants:
         checked_predecessor, checked_successor, start = self._prefix_progress.get(
             pair, (predecessor, successor, 0)
         )
-        predecessor_log, successor_log = predecessor.store.log, successor.store.log
+        predecessor_log = predecessor.store.log
+        successor_log = successor.store.log
         if (
             checked_predecessor is not predecessor
             or checked_successor is not successor
@@ -428,10 +430,8 @@ class SlotOwnershipChecker:
 
         Do nothing until both the handover and the last chunk have been observed.
         """
-        handed_over, chunks = (
-            self._handovers.get(migration_id),
-            self._takeovers.get(migration_id, ()),
-        )
+        handed_over = self._handovers.get(migration_id)
+        chunks = self._takeovers.get(migration_id, ())
         takeovers = [entry.migration for entry in chunks]
         if handed_over is None or not any(
             isinstance(m, SlotTakeover) and m.is_last for m in takeovers

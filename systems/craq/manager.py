@@ -121,7 +121,8 @@ class ChainManager:
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Reconfigure a chain if necessary, and schedule the next tick."""
-        was_paused, self.last_tick_at = now - self.last_tick_at > self.timeouts.failure_timeout, now
+        was_paused = now - self.last_tick_at > self.timeouts.failure_timeout
+        self.last_tick_at = now
         if was_paused:  # The nodes' silence was caused by this manager's pause.
             self.last_healthy_at = {
                 node: max(healthy_at, now) for node, healthy_at in self.last_healthy_at.items()

@@ -26,7 +26,10 @@ class VersionedWrite(Struct, frozen=True, gc=False, array_like=True):
     value: Any
 
 
-BEGIN, PREPARE, COMMIT, ABORT = "begin", "prepare", "commit", "abort"
+BEGIN = "begin"
+PREPARE = "prepare"
+COMMIT = "commit"
+ABORT = "abort"
 
 
 class TxnPhase(Struct, frozen=True, gc=False, array_like=True):

@@ -159,7 +159,8 @@ class CraqNode(ChainReplica):
                 self.min_layout_version = record.layout_version
                 if record.chain_id != self.log_chain_id:
                     self._switch_chain(record.chain_id)
-                    log, committed_seq = [], 0
+                    log = []
+                    committed_seq = 0
         self.store.restore(log, committed_seq)
         self.read_path.reset(self.store.last_seq)
         self.last_heard_at = dict.fromkeys(self.peers, now)
@@ -355,10 +356,8 @@ class CraqNode(ChainReplica):
         reachable = tuple(
             peer for peer, heard_at in self.last_heard_at.items() if heard_at > cutoff
         )
-        is_caught_up, finished_migration = (
-            self.catch_up.is_caught_up,
-            self.migrator.finished_migration_id(),
-        )
+        is_caught_up = self.catch_up.is_caught_up
+        finished_migration = self.migrator.finished_migration_id()
         request = LeaseRequest(
             self.epoch,
             self.incarnation,
@@ -404,7 +403,8 @@ class CraqNode(ChainReplica):
         """Switch to `layout` if it is newer than the current one."""
         if layout.version <= self.layout.version or layout.version < self.min_layout_version:
             return []
-        self.min_layout_version, self.layout = layout.version, layout
+        self.min_layout_version = layout.version
+        self.layout = layout
         position = ChainPosition(self.node_id, layout, self.all_nodes)
         if position.chain_id != NO_CHAIN:
             self._switch_chain(position.chain_id)

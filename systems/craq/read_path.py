@@ -39,7 +39,9 @@ from weaklink.systems.craq.shard_migration import SlotMigrator
 from weaklink.systems.craq.versioned_store import KeyVersions
 
 NEVER: Nanos = -(1 << 62)
-STRONG, EVENTUAL, BOUNDED = ("strong", "eventual", "bounded")
+STRONG = "strong"
+EVENTUAL = "eventual"
+BOUNDED = "bounded"
 
 
 class StalenessBound(Struct, frozen=True):
@@ -203,7 +205,8 @@ class CraqReadPath:
         The result is false if the client knows an older chain configuration than this node. It is
         also false on a spare node outside the chain, whose log may have been truncated.
         """
-        node, staleness = self.node, self.staleness
+        node = self.node
+        staleness = self.staleness
         if staleness is None or not node.is_synced or request.epoch < node.epoch:
             return False
         if node.position.chain_id != node.layout.chain_id_for_key(request.key):
@@ -229,7 +232,8 @@ class CraqReadPath:
         If this node has a version of the key that may be uncommitted, the node first asks the tail
         which version is committed.
         """
-        node, position = self.node, self.node.position
+        node = self.node
+        position = self.node.position
         if not self.apportioned and not position.is_tail:
             return [Send(position.tail, request)]
         if not node.is_serving(now):
@@ -287,7 +291,8 @@ class CraqReadPath:
 
         The tail postpones such a request while an undecided transaction involves the key.
         """
-        deferred, self.deferred_queries = self.deferred_queries, {}
+        deferred = self.deferred_queries
+        self.deferred_queries = {}
         effects: list[Effect] = []
         for (source, client), query in deferred.items():
             if source != self.node.node_id:
@@ -326,6 +331,7 @@ class CraqReadPath:
 
     def take_pending_reads(self) -> list[Request]:
         """Remove and return the client reads that are waiting for a reply from the tail."""
-        pending, self.pending_reads = [*self.pending_reads.values()], {}
+        pending = list(self.pending_reads.values())
+        self.pending_reads = {}
         self.deferred_queries.clear()
         return pending

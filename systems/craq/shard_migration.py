@@ -88,7 +88,8 @@ class SlotMigrator:
         transaction, are ignored.
         """
         first_key, *other_keys = request_keys(request.f, request.key, request.value)
-        chain_id_for_key, chain_id = self.node.layout.chain_id_for_key, self.node.position.chain_id
+        chain_id_for_key = self.node.layout.chain_id_for_key
+        chain_id = self.node.position.chain_id
         local_keys = (key for key in other_keys if chain_id_for_key(key) == chain_id)
         return chain_id_for_key(first_key) == chain_id and all(
             map(self.can_write_key, (first_key, *local_keys))
@@ -100,7 +101,8 @@ class SlotMigrator:
         If another chain owns the request's first key, the reply is a Redirect with the current
         layout. Otherwise the key is being migrated, and the reply is NotReady.
         """
-        node, client = self.node, request.client
+        node = self.node
+        client = request.client
         key = request_keys(request.f, request.key, request.value)[0]
         if node.layout.chain_id_for_key(key) != node.position.chain_id:
             return Send(client, Redirect(request.id, node.layout))
@@ -202,11 +204,9 @@ class SlotMigrator:
         `state` holds all the data: first the keys, and then the completed client requests.
         `chunk_number` counts from 1.
         """
-        start, end, num_keys = (
-            (chunk_number - 1) * self.chunk_size,
-            chunk_number * self.chunk_size,
-            len(state.writes),
-        )
+        start = (chunk_number - 1) * self.chunk_size
+        end = chunk_number * self.chunk_size
+        num_keys = len(state.writes)
         writes = state.writes[start:end]
         requests = state.completed_requests[max(0, start - num_keys) : max(0, end - num_keys)]
         is_last = chunk_number == self._count_chunks(state)
@@ -221,7 +221,8 @@ class SlotMigrator:
         """Record how many chunks the target chain has received, and send it the next one."""
         if migration.id != ack.migration_id:
             return []
-        previous, self.acked_progress = self.acked_progress, (ack.migration_id, ack.chunks_received)
+        previous = self.acked_progress
+        self.acked_progress = (ack.migration_id, ack.chunks_received)
         if self.acked_progress <= previous:
             return []  # A duplicate. Replying to duplicates would multiply them forever.
         state = self.node.store.handovers.get(migration.id)
@@ -237,7 +238,8 @@ class SlotMigrator:
 
         Reply with the number of chunks received so far.
         """
-        node, takeover = self.node, chunk.takeover
+        node = self.node
+        takeover = chunk.takeover
         is_target_head = migration.target == node.position.chain_id and node.is_active_head
         if not is_target_head or migration.id != takeover.migration_id:
             return []

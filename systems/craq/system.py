@@ -188,7 +188,9 @@ class Craq(StateMachineSystem):
     record = CraqRecord | BundledZooKeeper.record
 
     def __init__(self, nodes: int = 3, options: CraqOptions = CraqOptions()) -> None:
-        chains, spares, ensemble = options.chains, options.spares, options.ensemble
+        chains = options.chains
+        spares = options.spares
+        ensemble = options.ensemble
         if nodes - spares < chains:
             message = f"{nodes} nodes are too few for {chains} chains and {spares} spares"
             raise OptionError(("spares" if spares else "chains",), message, OptionCode.CONFLICT)

@@ -78,7 +78,8 @@ class TwoPhaseCommit:
 
     def take_blocked_requests(self) -> list[Request]:
         """Remove and return the updates that were waiting for locks."""
-        blocked, self.blocked_requests = self.blocked_requests, {}
+        blocked = self.blocked_requests
+        self.blocked_requests = {}
         return list(blocked.values())
 
     def chain_ids_for(self, micro_ops: Iterable[Any]) -> tuple[int, ...]:
@@ -91,7 +92,8 @@ class TwoPhaseCommit:
 
         `chain_ids[i]` is the chain that owns the key of the request's i-th micro-operation.
         """
-        coordinator, micro_ops = self.node.position.chain_id, tuple(request.value)
+        coordinator = self.node.position.chain_id
+        micro_ops = tuple(request.value)
         outcome = evaluate_txn(
             _micro_ops_for_chain(coordinator, micro_ops, chain_ids), self.node.latest_version
         )

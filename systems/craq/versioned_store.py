@@ -55,7 +55,8 @@ class KeyVersions:
 
     def install_migrated(self, version: int, value: Any) -> None:
         """Set the clean version to one that the key's previous chain committed."""
-        self.version, self.value = version, value
+        self.version = version
+        self.value = value
         for older in [v for v in self.dirty if v <= version]:
             del self.dirty[older]
 
@@ -282,7 +283,8 @@ class VersionedStore:
         latest_writes = {write.key: write for entry in clean for write in entry.writes}
         for key, write in latest_writes.items():
             versions = self.versions_for(key)
-            versions.version, versions.value = write.version, write.value
+            versions.version = write.version
+            versions.value = write.value
         self.extend(log[committed_seq:])
 
     def truncate(self, last_seq: int) -> None:
@@ -294,7 +296,8 @@ class VersionedStore:
             self.log[:last_seq], {entry.client for entry in removed if entry.client}
         )
         if last_seq < self.committed_seq or not _are_plain_writes(removed) or last_requests is None:
-            log, committed_seq = self.log[:last_seq], min(self.committed_seq, last_seq)
+            log = self.log[:last_seq]
+            committed_seq = min(self.committed_seq, last_seq)
             self.__init__()  # type: ignore[misc]
             self.restore(log, committed_seq)
             return

@@ -44,8 +44,11 @@ from weaklink.systems.zookeeper.message import (
     StreamItem,
 )
 
-LEADER_PATH, CONFIG_PATH, NODES_PATH = "/manager", "/config", "/nodes"
-CAMPAIGN_TIMER, REGISTER_TIMER = "stand", "register"
+LEADER_PATH = "/manager"
+CONFIG_PATH = "/config"
+NODES_PATH = "/nodes"
+CAMPAIGN_TIMER = "stand"
+REGISTER_TIMER = "register"
 WATCH_TIMER = "watch"
 CAMPAIGN_RETRY_DELAY: Nanos = 100 * MS
 REGISTER_RETRY_DELAY: Nanos = 200 * MS
@@ -74,11 +77,9 @@ class EmbeddedZkClient:
         session_timeout: Nanos,
         on_event: OpCallback,
     ) -> None:
-        self._node_id, self._servers, self._session_timeout = (
-            node_id,
-            tuple(servers),
-            session_timeout,
-        )
+        self._node_id = node_id
+        self._servers = tuple(servers)
+        self._session_timeout = session_timeout
         self._on_event = on_event
         self._process_ids = count()
         self._callbacks: dict[Any, OpCallback] = {}
@@ -97,7 +98,8 @@ class EmbeddedZkClient:
         Connection IDs are numbered from `now`, so that they differ from the IDs used before the
         node restarted.
         """
-        servers, session_timeout = self._servers, self._session_timeout
+        servers = self._servers
+        session_timeout = self._session_timeout
         home = servers[sum(self._node_id.encode()) % len(servers)]
         self._client = ZkSessionClient(
             home,
@@ -361,11 +363,14 @@ class ElectedManager(ChainManager):
         healthy at time `healthy_at`. The previous leader's grants are unknown, so every lease is
         assumed to start now.
         """
-        self.is_leader, self._is_writing = True, False
-        self.evicting, self.lease_requests = frozenset(), {}
+        self.is_leader = True
+        self._is_writing = False
+        self.evicting = frozenset()
+        self.lease_requests = {}
         self.last_granted_at = dict.fromkeys(self.nodes, now)
         self.last_healthy_at = dict.fromkeys(self.nodes, healthy_at)
-        self.layout, self._config_znode_version = layout, znode_version
+        self.layout = layout
+        self._config_znode_version = znode_version
         return [*self._announce(), *self._watch_nodes(now)]
 
     def _step_down(self, now: Nanos) -> list[Effect]:
@@ -378,7 +383,8 @@ class ElectedManager(ChainManager):
 
     def _become_standby(self) -> list[Effect]:
         """Give up leadership and its lease, and report the role "standby"."""
-        self.is_leader, self.lease_expiry = False, 0
+        self.is_leader = False
+        self.lease_expiry = 0
         return self._announce("standby")
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
@@ -406,7 +412,8 @@ class ElectedManager(ChainManager):
         self._last_renewal_at = min(self._last_renewal_at, now)  # The clock may have gone back.
         if self._is_renewing or now - self._last_renewal_at < self.timeouts.lease // 3:
             return []
-        self._last_renewal_at, self._is_renewing = now, True
+        self._last_renewal_at = now
+        self._is_renewing = True
 
         def on_renewed(op: Op, completed_at: Nanos) -> list[Effect]:
             self._is_renewing = False

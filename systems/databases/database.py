@@ -116,7 +116,7 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
             SettingReason.WORKLOAD: not self.serves_workload,
         }
         by_name = {(s.section, s.name): s for s in settings if not omitted.get(s.reason)}
-        return [*by_name.values()]
+        return list(by_name.values())
 
     def changed_settings(self) -> Sequence[DatabaseSettings]:
         """Return the server settings that Weaklink or the plan configures, for the report.

@@ -281,7 +281,9 @@ class EtcdClient:
     """A client of one etcd node. Each operation is performed by the method of the same name."""
 
     def __init__(self, etcd: EtcdSystem, node: NodeId, addresses: NodeAddresses) -> None:
-        self._etcd, self._node, self._addresses = etcd, node, addresses
+        self._etcd = etcd
+        self._node = node
+        self._addresses = addresses
         self._http = NodeHttpConnection(addresses[node])
         self._held_locks: dict[Any, tuple[str, str, int]] = {}  # Lock -> (key, lease, token).
         self._keepalive_tasks: dict[Any, asyncio.Task[None]] = {}
@@ -431,7 +433,8 @@ class EtcdClient:
 
         The request uses HTTP/1.0, so that the gateway streams plain lines without chunked encoding.
         """
-        watch, started_at = convert(op.value, report.WatchRequest), time.monotonic_ns()
+        watch = convert(op.value, report.WatchRequest)
+        started_at = time.monotonic_ns()
         create = {"key": _encode_base64(watch.key), "start_revision": watch.revision}
         create |= {"prev_kv": watch.with_prev_kv}
         if watch.with_prefix:
@@ -514,10 +517,8 @@ class EtcdClient:
             keepalive.cancel()
             return fail(op, ["refused", "the lease expired before the lock was granted"])
         token = int(owner["kvs"][0]["create_revision"])
-        self._held_locks[op.key], self._keepalive_tasks[op.key] = (
-            (locked["key"], lease, token),
-            keepalive,
-        )
+        self._held_locks[op.key] = (locked["key"], lease, token)
+        self._keepalive_tasks[op.key] = keepalive
         return ok(op, {"token": token}, position=_header_revision(owner), session=lease)
 
     async def _unlock(self, op: Op) -> Op:
@@ -647,7 +648,8 @@ def _parse_watch_response(result: Mapping[str, Any], elapsed: int) -> report.Wat
     """Parse one message of an etcd watch, which arrived `elapsed` nanoseconds after its start."""
     events = []
     for event in result.get("events", ()):
-        kv, is_put = _parse_key_value(event["kv"]), event.get("type") != "DELETE"
+        kv = _parse_key_value(event["kv"])
+        is_put = event.get("type") != "DELETE"
         is_create = is_put and event["kv"]["create_revision"] == event["kv"]["mod_revision"]
         prev_kv = _parse_key_value(event["prev_kv"]) if "prev_kv" in event else None
         fields = kv.key, kv.value, kv.mod_revision, is_create, prev_kv

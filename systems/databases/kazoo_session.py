@@ -93,7 +93,8 @@ class SetWatchesRequest:
     type = 101
 
     def __init__(self, zxid: int, data: Sequence[str], exists: Sequence[str], child: Sequence[str]):
-        self._zxid, self._path_lists = zxid, (data, exists, child)
+        self._zxid = zxid
+        self._path_lists = (data, exists, child)
 
     def serialize(self) -> bytes:
         """Encode the zxid and the three lists of paths."""
@@ -127,7 +128,8 @@ class _FutureResult:
     """A kazoo result object that passes the reply to an asyncio future."""
 
     def __init__(self, session: KazooSession, future: asyncio.Future[KazooReply]) -> None:
-        self._session, self._future = session, future
+        self._session = session
+        self._future = future
 
     def set(self, value: Any = None) -> None:
         """Pass the result of a successful ZooKeeper request to the waiting asyncio future."""
@@ -162,7 +164,8 @@ class KazooSession:
         self, hosts: Mapping[str, NodeId], timeout_s: float, on_observation: ObservationCallback
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._nodes, self._on_observation = hosts, on_observation
+        self._nodes = hosts
+        self._on_observation = on_observation
         self._connected = asyncio.Event()
         self._watches: dict[tuple[str, str], Any] = {}  # The active watches, by kind and path.
         self._node = next(iter(hosts.values()))

@@ -165,7 +165,9 @@ class NatsClient:
     """A client of one NATS server."""
 
     def __init__(self, node: NodeAddress, connection: Any, timeout_s: float) -> None:
-        self._node, self._connection, self._timeout_s = node, connection, timeout_s
+        self._node = node
+        self._connection = connection
+        self._timeout_s = timeout_s
 
     async def invoke(self, op: Op) -> Op:
         """Perform an operation, and classify errors as in docs/reference/databases.md."""

@@ -253,7 +253,8 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         """Open a connection to `node` that does not reconnect automatically."""
         from aio_pika import connect
 
-        port, address = node.ports["client"], node.address
+        port = node.ports["client"]
+        address = node.address
         return await connect(
             host=address, port=port, login=USER, password=self._password, timeout=1.0
         )
@@ -268,7 +269,8 @@ class RabbitMQClient:
     """A client with one connection to one broker."""
 
     def __init__(self, database: RabbitMQSystem, node: NodeAddress) -> None:
-        self._database, self._node = database, node
+        self._database = database
+        self._node = node
         self._connection: Any = None
         self._channel: Any = None
         self._queues: dict[str, Any] = {}
@@ -322,7 +324,9 @@ class RabbitMQClient:
 
     async def close(self) -> None:
         """Close the connection. The next operation opens a new one."""
-        connection, self._connection, self._queues = self._connection, None, {}
+        connection = self._connection
+        self._connection = None
+        self._queues = {}
         if connection is not None:
             with contextlib.suppress(Exception):  # The connection is discarded either way.
                 async with asyncio.timeout(CLOSE_TIMEOUT_S):
@@ -334,7 +338,8 @@ async def _consume(op: Op, queue: Any) -> Op:
 
     The messages are acknowledged only after all of them have been received.
     """
-    values, last = [], None
+    values = []
+    last = None
     while (message := await queue.get(fail=False, timeout=None)) is not None:
         values.append(json.decode(message.body))
         last = message

@@ -61,7 +61,8 @@ from weaklink.systems.databases.database_options import RedisOptions
 
 MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas.
 # The sections of a sentinel's directives, and of what only the command SENTINEL DEBUG can set.
-SENTINEL, SENTINEL_DEBUG = "sentinel", "sentinel debug"
+SENTINEL = "sentinel"
+SENTINEL_DEBUG = "sentinel debug"
 GET_PRIMARY_COMMAND = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)
 CAS_SCRIPT = """local now = redis.call('GET', KEYS[1])
 if (now or '') ~= ARGV[1] then return {0, now or ''} end
@@ -329,7 +330,9 @@ class RedisSentinelClient:
         pinned_address: NodeAddress | None,
     ) -> None:
         self._password = password
-        self._sentinels, self._nodes, self._pinned_address = sentinels, nodes, pinned_address
+        self._sentinels = sentinels
+        self._nodes = nodes
+        self._pinned_address = pinned_address
         self._node = node
         self._connection: Any = None
         self._lock = asyncio.Lock()
@@ -393,7 +396,8 @@ class RedisSentinelClient:
 
     async def close(self) -> None:
         """Close the connection. The next operation opens a new one."""
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             await connection.disconnect(nowait=True)
 

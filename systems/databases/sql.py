@@ -92,7 +92,8 @@ class SqlDialect(Struct, frozen=True):
         Raises:
             SqlPreconditionError: If a cas finds a different value.
         """
-        row_key, insert = str(key), "insert into kv values (%s, %s)"
+        row_key = str(key)
+        insert = "insert into kv values (%s, %s)"
         if f in ("read", "r"):
             return [
                 f,

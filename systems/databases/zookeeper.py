@@ -226,7 +226,9 @@ class ApacheZooKeeperClient:
         database: ApacheZooKeeperSystem,
         on_observation: ObservationCallback,
     ) -> None:
-        self._hosts, self._database, self._on_observation = hosts, database, on_observation
+        self._hosts = hosts
+        self._database = database
+        self._on_observation = on_observation
         self._session = self._open_session()
         self._seq = 0
 
@@ -252,7 +254,9 @@ class ApacheZooKeeperClient:
             except TimeoutError:
                 return fail(op, ["unavailable", "the session is not connected to any server"])
         self._seq += 1
-        seq, coroutine, reply = self._seq, self._start_op(op), None
+        seq = self._seq
+        coroutine = self._start_op(op)
+        reply = None
         while True:
             try:
                 request = coroutine.send(reply)
@@ -324,7 +328,8 @@ class ApacheZooKeeperClient:
 
     def _write(self, op: Op) -> KazooOpCoroutine:
         """Yield the requests that write the register `op.key`, creating its znode if needed."""
-        path, data = _register_path(op), _encode_data(op.value)
+        path = _register_path(op)
+        data = _encode_data(op.value)
         while True:
             reply = yield lambda watcher: _kazoo_serialization().SetData(path, data, ANY_VERSION)
             if _error_code(reply) == "no-node":
@@ -337,7 +342,8 @@ class ApacheZooKeeperClient:
     def _cas(self, op: Op) -> KazooOpCoroutine:
         """Yield the requests of a compare-and-set: a read, then a version-checked write."""
         old, new = op.value
-        path, data = _register_path(op), _encode_data(new)
+        path = _register_path(op)
+        data = _encode_data(new)
         value, stat = yield from self._get_register(op)
         if value != old:
             if self._database.sync_before_read:

@@ -63,7 +63,8 @@ class MaelstromSystem(StdioSystem):
         self.nodes = node_names(nodes, first=0)
         self.name = Path(options.bin).stem
         self.program = (options.bin, *map(str, options.args))
-        self._mean_latency, self._latency_dist = options.latency, options.latency_dist
+        self._mean_latency = options.latency
+        self._latency_dist = options.latency_dist
         self._timeout = max(options.timeout, MIN_TIMEOUT_LATENCIES * self._mean_latency)
         self._topology = options.topology
 
@@ -94,7 +95,9 @@ class MaelstromRpcClient:
     """A client that sends one request at a time and never retries."""
 
     def __init__(self, home_node: NodeId, timeout: Nanos) -> None:
-        self._home_node, self._timeout, self._message_ids = home_node, timeout, count(1)
+        self._home_node = home_node
+        self._timeout = timeout
+        self._message_ids = count(1)
         self.state_machine = CoroutineClient(self.run, timeout=timeout, matches=_is_reply)
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:

@@ -105,7 +105,8 @@ class RaftInvariants:
             )
         progress.term = raft.term
         log = raft.log
-        last_index, last_term = log.last_index, log.last_term
+        last_index = log.last_index
+        last_term = log.last_term
         if last_term > raft.term:
             raise InvariantViolationError(
                 f"{node} is in term {raft.term}, but has an entry of term {last_term}",
@@ -141,7 +142,8 @@ class RaftInvariants:
                     node=node,
                 )
             prev_term = entry.term
-        progress.last_index, progress.last_term = last_index, last_term
+        progress.last_index = last_index
+        progress.last_term = last_term
         for config in raft.config_log.configs:
             index = config.index
             if index > log.snapshot_index and not (
@@ -194,7 +196,8 @@ class RaftInvariants:
         `replica` is the node's state machine. `index` may be the last index that the node's
         snapshot covers.
         """
-        term, digest = replica.raft.log.term_at(index), replica.digest_at(index)
+        term = replica.raft.log.term_at(index)
+        digest = replica.digest_at(index)
         if digest is None:
             raise InvariantViolationError(
                 f"{node} has not applied committed entry {index}",
@@ -210,7 +213,8 @@ class RaftInvariants:
             self._committed_by_term.append(max(self._committed_by_term[-1], replica.raft.term))
             self._digests.append(digest)
         if self._committed_terms[index] == _UNKNOWN_TERM:
-            self._committed_terms[index], self._digests[index] = term, digest
+            self._committed_terms[index] = term
+            self._digests[index] = digest
         if term != self._committed_terms[index]:
             raise InvariantViolationError(
                 f"{node} committed a conflicting entry at index {index}",

@@ -157,13 +157,15 @@ class KvStateMachine:
 
     def snapshot(self) -> Iterator[bytes]:
         """Capture the values and the deduplication table, as lazily encoded chunks."""
-        values, dedup = list(self.values.items()), self.dedup.snapshot()
+        values = list(self.values.items())
+        dedup = self.dedup.snapshot()
         return (msgpack.encode(chunk) for chunk in (values, dedup))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state with the chunks that `snapshot` produced."""
         values, dedup = chunks
-        self.values, self.digest = {}, 0
+        self.values = {}
+        self.digest = 0
         for key, value in msgpack.decode(values):
             self._set(key, value)
         self.dedup = msgpack.decode(dedup, type=DeduplicationTable)

@@ -352,7 +352,8 @@ class KvReplica(ReplicatedService):
                 del self._pending_writes[request_id]
             else:
                 self._propose_or_forward(source, write)
-        reads, self._reads_awaiting_index = self._reads_awaiting_index, {}
+        reads = self._reads_awaiting_index
+        self._reads_awaiting_index = {}
         for pending in {(read[0], read[1].seq): read for read in reads.values()}.values():
             if self.now - pending[2] <= FORWARD_RETRY_WINDOW:
                 self._start_read(pending)
@@ -371,12 +372,10 @@ class RaftKvClient:
     def __init__(
         self, client_id: str, home: NodeId, nodes: Sequence[NodeId], attempt_timeout: Nanos
     ) -> None:
-        self._client_id, self._home, self._nodes, self._attempt_timeout = (
-            client_id,
-            home,
-            nodes,
-            attempt_timeout,
-        )
+        self._client_id = client_id
+        self._home = home
+        self._nodes = nodes
+        self._attempt_timeout = attempt_timeout
         self._seq = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
@@ -403,7 +402,8 @@ class RaftKvClient:
 
 
 def _op_to_command(op: Op) -> KvCommand:
-    key, value = op.key, op.value
+    key = op.key
+    value = op.value
     if op.f == "write":
         return Put(key, value)
     if op.f == "append":

@@ -60,11 +60,14 @@ class RaftLog(Generic[CommandT]):
         """Discard the entries up to and including `index`, which a snapshot now covers."""
         term = self.term_at(index)
         del self.entries[: index - self.snapshot_index]
-        self.snapshot_index, self.snapshot_term = index, term
+        self.snapshot_index = index
+        self.snapshot_term = term
 
     def reset(self, snapshot_index: int, snapshot_term: int) -> None:
         """Discard all entries, and continue the log after the given snapshot."""
-        self.snapshot_index, self.snapshot_term, self.entries = snapshot_index, snapshot_term, []
+        self.snapshot_index = snapshot_index
+        self.snapshot_term = snapshot_term
+        self.entries = []
 
     def entries_after(self, index: int, limit: int) -> tuple[RaftEntry[CommandT], ...]:
         """Return up to `limit` entries that follow `index`."""

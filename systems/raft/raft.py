@@ -76,8 +76,12 @@ from weaklink.systems.raft.message import (
     make_position,
 )
 
-FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candidate", "leader"
-ELECTION_TIMER, HEARTBEAT_TIMER = "election", "heartbeat"
+FOLLOWER = "follower"
+PRE_CANDIDATE = "pre-candidate"
+CANDIDATE = "candidate"
+LEADER = "leader"
+ELECTION_TIMER = "election"
+HEARTBEAT_TIMER = "heartbeat"
 UNENROLLED, FOUNDER, JOINER = "new", "first", "later"  # See RaftIdentity.
 UNKNOWN_DISK_ID = -1  # Claimed by an unenrolled node.
 LONG_AGO = -(2**63)  # Precedes every reading of a clock, which 0 does not after a step back.
@@ -211,7 +215,8 @@ class ReadIndexQueue:
 
     def take_deferred(self) -> list[PendingReadIndex]:
         """Remove and return the reads that were passed to `defer`."""
-        deferred, self._deferred = self._deferred, []
+        deferred = self._deferred
+        self._deferred = []
         return deferred
 
     def enqueue(self, read: PendingReadIndex, position: int) -> bool:
@@ -320,7 +325,8 @@ class RaftIdentity:
     def load(self, record: WalRecord) -> None:
         """Restore identity state from a WAL record. Unrelated records are ignored."""
         if isinstance(record, IdentityRecord):
-            self.disk_id, self.kind = record.disk_id, record.kind
+            self.disk_id = record.disk_id
+            self.kind = record.kind
         elif isinstance(record, PeerIdentityRecord):
             self.peer_disk_ids[record.node] = record.disk_id
         elif isinstance(record, SnapshotRecord):
@@ -510,7 +516,8 @@ class RaftElection:
         raft = self.raft
         for node, disk_id in raft.config.voters.items():
             if node != raft.node_id:
-                last_index, last_term = raft.log.last_index, raft.log.last_term
+                last_index = raft.log.last_index
+                last_term = raft.log.last_term
                 raft.send(
                     node, RequestVote(term, last_index, last_term, pre_vote, disk_id, is_transfer)
                 )
@@ -686,7 +693,8 @@ class RaftFollower(Generic[CommandT]):
 
         The first of `entries` belongs at index `prev_index + 1`.
         """
-        raft, log = self._raft, self._raft.log
+        raft = self._raft
+        log = self._raft.log
         skip = 0
         if prev_index < log.last_index:
             for entry in entries:
@@ -695,7 +703,8 @@ class RaftFollower(Generic[CommandT]):
                 skip += 1
         if skip == len(entries):
             return
-        first_index, new_entries = prev_index + skip + 1, entries[skip:]
+        first_index = prev_index + skip + 1
+        new_entries = entries[skip:]
         assert first_index > raft.commit_index, (
             f"{raft.node_id} would overwrite committed entry {first_index}"
         )
@@ -777,7 +786,8 @@ class RaftFollower(Generic[CommandT]):
         `chunks` is the serialized state, and `config` the membership, as of the entry with
         `last_index` and `last_term`. If the log contains that entry, the later entries are kept.
         """
-        raft, log = self._raft, self._raft.log
+        raft = self._raft
+        log = self._raft.log
         if log.has_entry(last_index, last_term):
             log.compact(last_index)
             raft.config_log.compact(last_index)
@@ -869,7 +879,8 @@ class RaftReconfigurator:
         leader and has the whole log, it is asked to start an election. A learner that has caught up
         becomes a voter. A voter that has lost its disk becomes a learner.
         """
-        raft, disk_id = self._leader.raft, progress.disk_id
+        raft = self._leader.raft
+        disk_id = progress.disk_id
         if node == self._transferee and progress.match_index == raft.log.last_index:
             self._leader.send_timeout_now(node)
         if (
@@ -906,7 +917,8 @@ class RaftReconfigurator:
         if now < self._transfer_deadline:
             self._transfer_if_caught_up()
         elif raft.node_id in self._config.voters:
-            raft.leader, self._transferee = raft.node_id, None
+            raft.leader = raft.node_id
+            self._transferee = None
         else:
             raft.become_follower(raft.term, None, now)
 
@@ -929,7 +941,8 @@ class RaftReconfigurator:
         if node not in self._config.voters:
             return "the node is not a voter"
         if self._transferee is None and self._is_config_committed():
-            self._transferee, self._transfer_deadline = node, now + raft.timeouts.election
+            self._transferee = node
+            self._transfer_deadline = now + raft.timeouts.election
             raft.leader = None
             self._transfer_if_caught_up()
         return False
@@ -982,7 +995,8 @@ class RaftLeader(Generic[CommandT]):
         New peers get a fresh entry in `self.progress`. Peers that left the configuration lose their
         entry.
         """
-        raft, old_progress = self.raft, self.progress
+        raft = self.raft
+        old_progress = self.progress
         peers = raft.config.peers(raft.node_id)
         self._removed_nodes += [node for node in old_progress if node not in peers]
         self.progress = {
@@ -1004,7 +1018,8 @@ class RaftLeader(Generic[CommandT]):
         old_progress = self.progress
         self.raft.config_log.replace_suffix(config.index, (entry,))
         self._sync_progress(now)
-        new_progress, self.progress = self.progress, {**self.progress, **old_progress}
+        new_progress = self.progress
+        self.progress = {**self.progress, **old_progress}
         self._append_entry(entry, new_progress)
 
     def _append_entry(
@@ -1030,7 +1045,8 @@ class RaftLeader(Generic[CommandT]):
 
     def on_heartbeat(self, now: Nanos) -> None:
         """Send heartbeats, or step down if a majority has not replied recently."""
-        raft, self._now = self.raft, now
+        raft = self.raft
+        self._now = now
         cutoff = now - 2 * raft.timeouts.election
         contact_times = [now if p is None else p.last_heard_at for p in self._voter_progress()]
         if sum(heard_at >= cutoff for heard_at in contact_times) < raft.config.majority:
@@ -1145,20 +1161,20 @@ class RaftLeader(Generic[CommandT]):
         if not progress.accept_if_newer(message.round, message.chunks_received):
             return
         progress.has_advanced = True
-        progress.chunks_installed, progress.inflight = message.chunks_received, 0
+        progress.chunks_installed = message.chunks_received
+        progress.inflight = 0
         if message.chunks_received == len(self.raft.snapshot_chunks):
-            progress.match_index, progress.next_index, progress.chunks_installed = (
-                log.snapshot_index,
-                log.snapshot_index + 1,
-                0,
-            )
+            progress.match_index = log.snapshot_index
+            progress.next_index = log.snapshot_index + 1
+            progress.chunks_installed = 0
         self._send_append_entries(source, progress)
 
     def _send_snapshot_chunk(self, node: NodeId, progress: FollowerProgress) -> None:
         """Send the next snapshot chunk to a follower that needs compacted entries."""
         raft = self.raft
         progress.inflight = 1
-        log, chunks = raft.log, raft.snapshot_chunks
+        log = raft.log
+        chunks = raft.snapshot_chunks
         chunk_index = min(progress.chunks_installed, len(chunks) - 1)
         request = InstallSnapshot(
             *(
@@ -1187,7 +1203,8 @@ class RaftLeader(Generic[CommandT]):
                 self._send_snapshot_chunk(node, progress)
                 return
             # The follower will reject this heartbeat, but its reply still proves contact.
-            prev_index, with_entries = (raft.log.snapshot_index, False)
+            prev_index = raft.log.snapshot_index
+            with_entries = False
         entries = (
             self._limit_batch_size(raft.log.entries_after(prev_index, self.max_batch_entries))
             if with_entries
@@ -1265,7 +1282,8 @@ class RaftLeader(Generic[CommandT]):
 
     def _advance_commit(self) -> None:
         """Commit up to the majority's match index, if that entry is of the current term."""
-        raft, index = self.raft, self.quorum_match_index()
+        raft = self.raft
+        index = self.quorum_match_index()
         if index <= raft.commit_index or not self.can_commit(index):
             return
         raft.commit_index = index
@@ -1496,7 +1514,8 @@ class RaftNode(Generic[CommandT]):
         for record in records:
             self.identity.load(record)
             if isinstance(record, HardState):
-                self.term, self.voted_for = record.term, record.voted_for
+                self.term = record.term
+                self.voted_for = record.voted_for
             elif isinstance(record, SnapshotRecord):
                 self._load_snapshot(record)
             elif isinstance(record, LogSuffix):
@@ -1537,7 +1556,8 @@ class RaftNode(Generic[CommandT]):
 
     def _load_snapshot(self, snapshot: SnapshotRecord[CommandT]) -> None:
         """Restore the node's state from a persisted snapshot."""
-        self.term, self.voted_for = snapshot.term, snapshot.voted_for
+        self.term = snapshot.term
+        self.voted_for = snapshot.voted_for
         self.log.reset(snapshot.snapshot_index, snapshot.snapshot_term)
         self.log.replace_suffix(snapshot.snapshot_index + 1, snapshot.entries)
         self.config_log.reset(snapshot.config)
@@ -1598,9 +1618,11 @@ class RaftNode(Generic[CommandT]):
 
         `chunks` is the serialized state machine. It is also stored as the node's current snapshot.
         """
-        log, peer_disk_ids = self.log, dict(self.identity.peer_disk_ids)
+        log = self.log
+        peer_disk_ids = dict(self.identity.peer_disk_ids)
         self.snapshot_chunks = chunks
-        config, identity = self.config_log.config_at(log.snapshot_index), self.identity.record
+        config = self.config_log.config_at(log.snapshot_index)
+        identity = self.identity.record
         return SnapshotRecord(
             *(
                 self.term,
@@ -1641,7 +1663,8 @@ class RaftNode(Generic[CommandT]):
 
     def take_effects(self) -> list[Effect]:
         """Remove and return the accumulated effects, in order."""
-        effects, self.effects = self.effects, []
+        effects = self.effects
+        self.effects = []
         return effects
 
     # --- roles
@@ -1668,7 +1691,8 @@ class RaftNode(Generic[CommandT]):
         """Become a follower in `term`. `leader` is None if the leader is not known."""
         if term > self.term:
             self.set_term(term, None)
-        was_leader, self.role = self.role == LEADER, FOLLOWER
+        was_leader = self.role == LEADER
+        self.role = FOLLOWER
         self._leader_state = None
         self.leader = leader
         if was_leader or leader is not None:
@@ -1679,13 +1703,16 @@ class RaftNode(Generic[CommandT]):
 
     def set_term(self, term: int, voted_for: NodeId | None) -> None:
         """Enter a new term with the given vote, or with no vote if `voted_for` is None."""
-        self.term, self.voted_for, self._is_hard_state_dirty = term, voted_for, True
+        self.term = term
+        self.voted_for = voted_for
+        self._is_hard_state_dirty = True
         self.leader = None
         self._follower_state.reset()
 
     def grant_vote(self, node: NodeId) -> None:
         """Vote for `node` in the current term."""
-        self.voted_for, self._is_hard_state_dirty = node, True
+        self.voted_for = node
+        self._is_hard_state_dirty = True
 
     # --- leaders and reads
 

@@ -268,7 +268,8 @@ class ReplicatedService(NodeStateMachine):
         """Return the JSON-serializable record of an applied entry, for the node's log dump."""
         position = make_position(entry.term, index)
         if entry.config is not None:
-            voters, learners = sorted(entry.config.voters), sorted(entry.config.learners)
+            voters = sorted(entry.config.voters)
+            learners = sorted(entry.config.learners)
             fields: dict[str, Any] = {
                 "type": "config",
                 "value": {"members": voters, "learners": learners},
@@ -331,7 +332,8 @@ class ReplicatedService(NodeStateMachine):
                     self._apply_entry(raft.log.entry_at(self.last_applied + 1))
                 self._maybe_start_snapshot()
             if raft.confirmed_reads:
-                confirmed, raft.confirmed_reads = raft.confirmed_reads, []
+                confirmed = raft.confirmed_reads
+                raft.confirmed_reads = []
                 self.last_read_index = confirmed[-1]
                 for token, position in confirmed:
                     self.on_read_index(token, position)
@@ -413,10 +415,8 @@ class ReplicatedService(NodeStateMachine):
 
     def _maybe_start_snapshot(self) -> None:
         """Start a snapshot if the log is long enough, unless a follower is catching up."""
-        threshold, log_length = (
-            self.retention.snapshot_every,
-            self.last_applied - self.raft.log.snapshot_index,
-        )
+        threshold = self.retention.snapshot_every
+        log_length = self.last_applied - self.raft.log.snapshot_index
         if not threshold or self._snapshot_in_progress is not None or log_length < threshold:
             return
         threshold = max(threshold, self._deferral_threshold)

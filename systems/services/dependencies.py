@@ -26,7 +26,7 @@ ServiceOptions = ProgramService | DatabaseService | OneshotRequest | StubService
 
 
 def unknown_service_error(path: OptionPath, name: str, known: Collection[str]) -> OptionError:
-    message = f"there is no service {name!r}: {suggest_spelling(name, [*known])}"
+    message = f"there is no service {name!r}: {suggest_spelling(name, list(known))}"
     return OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 

@@ -89,7 +89,9 @@ class ServiceGroup(MultiServiceSystem):
             setup_requests: The one-shot requests.
             timeout: The time limit of one operation.
         """
-        self._adapters, self._start_groups, self._oneshot_jobs = adapters, start_groups, jobs
+        self._adapters = adapters
+        self._start_groups = start_groups
+        self._oneshot_jobs = jobs
         self._timeout = timeout
         self.services = {
             name: tuple(all_node_ids(spec))
@@ -186,7 +188,8 @@ class ServiceGroup(MultiServiceSystem):
         Raises:
             OptionError: If the named service is unknown or unsuitable, or no single service fits.
         """
-        kind, requested = request.kind, request.service
+        kind = request.kind
+        requested = request.service
         known = self._adapters if kind is RequestKind.RUN else self.services
         if requested and requested not in known:
             raise unknown_service_error(("service",), requested, known)

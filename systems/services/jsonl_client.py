@@ -70,7 +70,8 @@ class JsonlProcessClient:
     """
 
     def __init__(self, command: list[str], node: NodeAddress) -> None:
-        self._command, self._node = command, node
+        self._command = command
+        self._node = node
         self._process: _ClientProcess | None = None
         self._start_task: asyncio.Task[_ClientProcess] | None = None
         self._last_request_id = self._unanswered_ops = 0
@@ -141,7 +142,8 @@ class JsonlProcessClient:
                 return response
 
     async def _restart_process(self) -> None:
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         self._unanswered_ops = 0
         self._start_task = asyncio.create_task(_start_client_process(self._command))
         if process is not None:
@@ -162,7 +164,8 @@ class _ClientProcess:
     """A process, and the pipe to its standard input."""
 
     def __init__(self, process: asyncio.subprocess.Process, stdin: asyncio.WriteTransport) -> None:
-        self._process, self._stdin = process, stdin
+        self._process = process
+        self._stdin = stdin
 
     def write_request(self, request: dict[str, Any]) -> None:
         trace_request(request)
@@ -214,7 +217,8 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
                         program=command[0],
                     )
                 await asyncio.sleep(STARTUP_POLL_INTERVAL_S)
-        file, write_fd = os.fdopen(write_fd, "wb", 0), -1
+        file = os.fdopen(write_fd, "wb", 0)
+        write_fd = -1
         loop = asyncio.get_running_loop()
         stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, file)
         return _ClientProcess(process, stdin)

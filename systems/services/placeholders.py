@@ -39,7 +39,9 @@ class NodePlaceholders:
     """
 
     def __init__(self, nodes: Sequence[NodeId], peer_format: str, separator: str) -> None:
-        self._nodes, self._peer_format, self._separator = nodes, peer_format, separator
+        self._nodes = nodes
+        self._peer_format = peer_format
+        self._separator = separator
         self.by_node: dict[NodeId, PlaceholderValues] = {}
         self.public_by_node: dict[NodeId, PlaceholderValues] = {}
         self.service_placeholders: PlaceholderValues = {}

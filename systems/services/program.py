@@ -82,7 +82,8 @@ _PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
 _FIRST_PORT = 7000
 # Starting a process costs much more than an HTTP request.
-_ROLE_COMMAND_TIMEOUT_S, _ROLE_COMMAND_INTERVAL_S = 5.0, 1.0
+_ROLE_COMMAND_TIMEOUT_S = 5.0
+_ROLE_COMMAND_INTERVAL_S = 1.0
 
 
 class ProgramSystem(ExternalSystem):
@@ -109,8 +110,10 @@ class ProgramSystem(ExternalSystem):
         fixed_ports: Mapping[str, int] | None = None,
     ) -> None:
         super().__init__(nodes)
-        self._options, client = options, options.client
-        self._files, self._environment = options.files or {}, options.environment or {}
+        self._options = options
+        client = options.client
+        self._files = options.files or {}
+        self._environment = options.environment or {}
         self._healthcheck = options.healthcheck or HealthcheckOptions()
         self._uses_https = options.url.lower().startswith("https://")
         self._bootstrap_tasks = BootstrapTasks()
@@ -224,7 +227,7 @@ class ProgramSystem(ExternalSystem):
         """
         options = self._options
         example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
-        address_names = [*node_placeholders(example)]
+        address_names = list(node_placeholders(example))
         yield from check_placeholders(
             ("peer_format",), self._peer_format, [*address_names, "number", "data"]
         )
@@ -259,7 +262,8 @@ class ProgramSystem(ExternalSystem):
 
     def _check_nodes(self) -> Iterator[OptionError]:
         """Yield an error for each option that names a node that does not exist."""
-        options, client = self._options, self._options.client
+        options = self._options
+        client = self._options.client
         node_references: dict[OptionPath, str] = {
             ("bootstrap_node",): options.bootstrap_node,
             ("client", "sql", "node"): client.sql.node if client and client.sql else "",
@@ -285,7 +289,7 @@ class ProgramSystem(ExternalSystem):
             return
         example = NodeAddress(self.nodes[0], "", dict.fromkeys(self._options.ports, 0))
         shared = {*self._placeholders.service_placeholders, "members", "each_member"}
-        per_node = [f"{{{name}}}" for name in {*self._placeholders.list_names(example)} - shared]
+        per_node = [f"{{{name}}}" for name in set(self._placeholders.list_names(example)) - shared]
         for name, text in self._files.items():
             if any(it in text for it in per_node) and not re.search(r"\{(node|number)\}", name):
                 message = "the nodes share `cwd`, but this file differs; put {node} in its name"

@@ -57,7 +57,8 @@ REDACTED = "[redacted]"
 REQUEST_PARTS = ("json", "form", "query", "headers")
 _PLACEHOLDER = re.compile(r"\{([^\W\d]\w*(?:\.[\w-]+)*)\}")
 _HEADER_CHARACTERS = "".join(map(chr, range(0x20, 0x7F)))
-_JSON_TYPE, _TEXT_TYPE = "application/json", "text/plain; charset=utf-8"
+_JSON_TYPE = "application/json"
+_TEXT_TYPE = "text/plain; charset=utf-8"
 
 
 class _Reply(NamedTuple):
@@ -86,8 +87,10 @@ class StubSystem(ExternalSystem):
 
     def __init__(self, name: str, service: StubService) -> None:
         """Validate the routes of the service `name`. Raise OptionErrors relative to them."""
-        self.name, self.nodes = name, node_names(1, name)
-        self.is_smtp, self.tls = service.stub == "smtp", service.tls
+        self.name = name
+        self.nodes = node_names(1, name)
+        self.is_smtp = service.stub == "smtp"
+        self.tls = service.tls
         self.hosts = service.host_names
         self.port_tls: Mapping[str, PortTls] = {"client": self.tls}
         uses_https = bool(self.tls) and not self.is_smtp
@@ -157,12 +160,15 @@ class StubSystem(ExternalSystem):
         call = replace(call, headers=_redact_headers(call.headers, key_location))
         if call.route is None or route is None:
             message = f"the stub {self.name} has no route for {call.method} {call.path}"
-            content = {"error": message, "routes": [*self.routes]}
-            reply, is_first = _encode_reply(404, {}, content, is_json=True), False
+            content = {"error": message, "routes": list(self.routes)}
+            reply = _encode_reply(404, {}, content, is_json=True)
+            is_first = False
         elif key is not None and (call.route, key) in self._replies:
-            reply, is_first = self._replies[call.route, key], False
+            reply = self._replies[call.route, key]
+            is_first = False
         else:
-            reply, is_first = _render_reply(route, call, self._next_unique), True
+            reply = _render_reply(route, call, self._next_unique)
+            is_first = True
             self._next_unique += 1
             if key is not None:
                 self._replies[call.route, key] = reply
@@ -243,7 +249,8 @@ def _check_routes(routes: Mapping[str, StubRoute]) -> Iterator[OptionError]:
     """Yield an error for each malformed or unreachable route, and each unknown placeholder."""
     by_shape: dict[str, str] = {}
     for name, route in routes.items():
-        parameters, shape = PATH_PARAMETER.findall(name), PATH_PARAMETER.sub("\0", name)
+        parameters = PATH_PARAMETER.findall(name)
+        shape = PATH_PARAMETER.sub("\0", name)
         if re.search(r"[{}*]|/:\w", shape):
             yield OptionError((name,), "write a path parameter as {name}, as in /charges/{id}")
         if len({*parameters, "unique"}) <= len(parameters):
@@ -296,7 +303,8 @@ def _parse_request(service: str, request: StubRequest) -> StubCall:
     content_type = headers.get("content-type", "")
     content = _decompress(request.body, headers.get("content-encoding", ""))
     text = content.decode(errors="replace")
-    body, form = _parse_json(content), None
+    body = _parse_json(content)
+    form = None
     if content_type.lower().startswith("multipart/form-data"):
         form = _group_fields(_parse_multipart(content_type, content))
     elif content_type.lower().startswith("application/x-www-form-urlencoded") and body is None:
@@ -356,10 +364,8 @@ def _parse_multipart(content_type: str, body: bytes) -> Iterator[tuple[str, str]
 
     message = message_from_bytes(f"Content-Type: {content_type}\r\n\r\n".encode() + body)
     for part in message.walk():
-        name, data = (
-            part.get_param("name", header="content-disposition"),
-            part.get_payload(decode=True),
-        )
+        name = part.get_param("name", header="content-disposition")
+        data = part.get_payload(decode=True)
         if isinstance(name, str) and isinstance(data, bytes):
             yield name, data.decode(errors="replace")
 

@@ -26,7 +26,7 @@ def parse_mail(service: str, mail: StubMail) -> StubCall:
         elif part.get_content_maintype() == "text":
             bodies.setdefault(part.get_content_subtype(), _decode_text(part))
     fields = {
-        "to": [*map(_replace_surrogates, mail.recipients)],
+        "to": list(map(_replace_surrogates, mail.recipients)),
         "subject": headers.get("subject", ""),
         "from": _replace_surrogates(mail.sender),
         "text": bodies.get("plain"),

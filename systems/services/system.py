@@ -82,7 +82,7 @@ class ServicesSystem(ServiceGroup):
             for name, spec in services.items()
             if isinstance(spec, ProgramService | OneshotRequest) and spec.oneshot
         }
-        errors = [*_check_names(services, jobs)]
+        errors = list(_check_names(services, jobs))
         with collect_errors(errors):
             start_groups = find_start_order(services)
         with collect_errors(errors):

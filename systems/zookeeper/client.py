@@ -59,7 +59,9 @@ from weaklink.systems.zookeeper.message import (
     watch_for_query,
 )
 
-IDLE, CONNECTING, CONNECTED = "idle", "joining", "attached"
+IDLE = "idle"
+CONNECTING = "joining"
+CONNECTED = "attached"
 ZkRequestBody = ZkWrite | ZkQuery | Sync
 READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
 QUERY_TYPES: dict[str, type[ZkQuery]] = {
@@ -144,11 +146,9 @@ class SessionLink:
         self.session = ""
         self.connection_id = 0
         self.state = IDLE
-        self._timer_name, self._servers, self._timeouts = (
-            timer_name,
-            client.servers,
-            client.timeouts,
-        )
+        self._timer_name = timer_name
+        self._servers = client.servers
+        self._timeouts = client.timeouts
         self._pinned = pinned
         self._is_timer_set = False
         self._rejections = 0  # Consecutive servers that were behind this session.
@@ -163,7 +163,8 @@ class SessionLink:
 
     def _reset_session(self) -> None:
         """Clear all per-session state."""
-        self.session, self.state = "", IDLE
+        self.session = ""
+        self.state = IDLE
         self.last_seen_zxid = self.min_zxid = 0
         self._seq = self._last_write_seq = 0
         self._seq_at_last_retry = 0
@@ -184,7 +185,8 @@ class SessionLink:
         request = OutgoingZkRequest(token, body, watch)
         if self.state == CONNECTED:
             if not self._outstanding:
-                self._last_progress_at, self._has_retried = now, False
+                self._last_progress_at = now
+                self._has_retried = False
             self._assign_seq(request)
             self._send_request(request, now)
             return
@@ -227,7 +229,8 @@ class SessionLink:
         self._seq += 1
         request.seq = self._seq
         if request.is_write:
-            request.prev_write_seq, self._last_write_seq = self._last_write_seq, self._seq
+            request.prev_write_seq = self._last_write_seq
+            self._last_write_seq = self._seq
         self._outstanding[request.seq] = request
 
     def _send_request(self, request: OutgoingZkRequest, now: Nanos) -> None:
@@ -286,7 +289,9 @@ class SessionLink:
         )
         for request in self._outstanding.values():
             if request.seq < last_write_seq and not request.is_write:
-                token, request.token, request.watch = request.token, None, False
+                token = request.token
+                request.token = None
+                request.watch = False
                 if token is not None:
                     self.client.on_request_lost(self, token, request.seq, "connection-lost")
 
@@ -303,11 +308,15 @@ class SessionLink:
         if self.state != CONNECTING:
             return
         event = "moved" if self.session else "opened"
-        self.session, self.state = response.session, CONNECTED
+        self.session = response.session
+        self.state = CONNECTED
         self.min_zxid = max(self.min_zxid, response.zxid)
-        self._stream_seq, self._out_of_order = 0, {}
+        self._stream_seq = 0
+        self._out_of_order = {}
         self._last_heard_at = self._last_progress_at = now
-        self._has_retried, self._rejections, self._unanswered_pings = False, 0, 0
+        self._has_retried = False
+        self._rejections = 0
+        self._unanswered_pings = 0
         self._unanswered_connects = 0
         self._record_session_event(event, response.zxid)
         while self._unsent:
@@ -374,7 +383,8 @@ class SessionLink:
         The session ends if the request closed it, or if the server reports a lost write.
         """
         self.last_seen_zxid = max(self.last_seen_zxid, reply.zxid)
-        self._last_progress_at, self._has_retried = now, False
+        self._last_progress_at = now
+        self._has_retried = False
         request = self._outstanding.pop(reply.seq, None)
         if request is None:
             return
@@ -473,7 +483,8 @@ class SessionLink:
         if self._has_retried or requests[0].seq > self._seq_at_last_retry:
             del requests[1:]
         self._seq_at_last_retry = self._seq
-        self._has_retried, self._last_progress_at = True, now
+        self._has_retried = True
+        self._last_progress_at = now
         self._send_ping(now)
         for request in requests:
             self._send_request(request, now)
@@ -567,7 +578,8 @@ class ZkSessionClient:
 
     def _take_effects(self) -> list[Effect]:
         """Return the effects queued so far, such as messages to send, and clear the queue."""
-        effects, self.effects = self.effects, []
+        effects = self.effects
+        self.effects = []
         return effects
 
     def _link_for(self, op: Op) -> SessionLink:
@@ -579,7 +591,8 @@ class ZkSessionClient:
         timer_name = "session" if node is None else f"session at {node}"
         link = self._links.get(timer_name)
         if link is None:
-            server, pinned = node or self._home, node is not None
+            server = node or self._home
+            pinned = node is not None
             link = self._links[timer_name] = self.link_type(self, timer_name, server, pinned=pinned)
         return link
 
@@ -649,7 +662,8 @@ class ZkSessionClient:
             if pending is None:
                 continue
             link = pending.link
-            session, seq = link.session, link.cancel(token)
+            session = link.session
+            seq = link.cancel(token)
             if pending.op.f in READ_OPERATIONS:
                 self._complete(token, fail(pending.op, "timeout"))
             elif not seq:

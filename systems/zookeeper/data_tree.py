@@ -150,7 +150,8 @@ class DataTree:
         MAX_DATA_BYTES, like a request in ZooKeeper.
         """
         self._undo_log = []
-        results, bytes_left = [], MAX_DATA_BYTES
+        results = []
+        bytes_left = MAX_DATA_BYTES
         for op_index, op in enumerate(ops):
             bytes_left -= data_length(op.data) if isinstance(op, (Create, SetData)) else 0
             result = self._apply_op(op, zxid, time_ms, owner) if bytes_left >= 0 else TOO_LARGE
@@ -163,7 +164,8 @@ class DataTree:
 
     def _roll_back(self) -> None:
         """Undo the changes that the current multi has made so far."""
-        undo_log, self._undo_log = self._undo_log or [], None
+        undo_log = self._undo_log or []
+        self._undo_log = None
         for undo in reversed(undo_log):
             undo()
         self.changes = []
@@ -333,7 +335,8 @@ class Znode(Struct, frozen=True, gc=False):
 
     def stat(self, num_children: int) -> ZnodeStat:
         """Return the Stat structure that clients see."""
-        zxids, counts = (self.czxid, self.mzxid, self.pzxid), (self.version, self.cversion, 0)
+        zxids = (self.czxid, self.mzxid, self.pzxid)
+        counts = (self.version, self.cversion, 0)
         return ZnodeStat(
             *zxids,
             *counts,

@@ -218,7 +218,9 @@ def _encode_multi_op(op: Create | SetData | Delete | CheckVersion) -> list[Any]:
 
 
 # An exists query sets EXIST_WATCH if the znode is missing, and DATA_WATCH otherwise.
-DATA_WATCH, EXIST_WATCH, CHILD_WATCH = ("data", "exist", "child")
+DATA_WATCH = "data"
+EXIST_WATCH = "exist"
+CHILD_WATCH = "child"
 WatchKey = tuple[str, str]  # (watch kind, path)
 
 # The watches that each kind of change triggers (ZooKeeper Programmer's Guide, "Semantics of

@@ -590,7 +590,8 @@ class ZooKeeperServer(ReplicatedService):
 
     def _send_ready_replies(self, connection: ClientConnection) -> None:
         """Reply to queued requests in order, up to the first one that must wait."""
-        queue, has_answered_sync = connection.queue, False
+        queue = connection.queue
+        has_answered_sync = False
         while queue:
             reply = self.make_reply(connection, queue[0])
             if reply is None:
@@ -675,7 +676,8 @@ class ZooKeeperServer(ReplicatedService):
         Watch events are sent first, then the reply to the request, and then any notice that a
         session has ended.
         """
-        machine, command = self.machine, entry.command
+        machine = self.machine
+        command = entry.command
         if machine.changes:
             self.trigger_watches(machine.changes)
         if machine.ended_session is not None:
@@ -805,7 +807,8 @@ class ZooKeeperServer(ReplicatedService):
             and raft.log.term_at(self.last_applied) == raft.term
         ):
             self.session_tracker = self.session_tracker_type(self.machine, self.propose, self.now)
-            deferred, self._deferred = self._deferred, []
+            deferred = self._deferred
+            self._deferred = []
             for source, message in deferred:
                 self._on_forwarded(source, message)
         if self._syncs_awaiting_apply:
@@ -843,7 +846,8 @@ class ZooKeeperServer(ReplicatedService):
         if name != SESSION_TIMER:
             return
         was_paused = self.now - self._last_tick_at > 2 * self.tick
-        previous_tick_at, self._last_tick_at = self._last_tick_at, self.now
+        previous_tick_at = self._last_tick_at
+        self._last_tick_at = self.now
         self.set_timer(SESSION_TIMER, self.tick)
         for connection in list(self.connections.values()):
             if self.now - connection.last_heard_at > 2 * connection.timeout:

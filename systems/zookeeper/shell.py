@@ -330,7 +330,8 @@ def _format_failure(invocation: Op, completion: Op) -> str:
     if code == "timeout":
         return "timed out"
     index = failed_index([code, *details])
-    f, value = invocation.f, invocation.value
+    f = invocation.f
+    value = invocation.value
     if index is not None and f == "multi":
         f, *value = invocation.value[index]
     reason = _explain_error(code, f, value)

@@ -339,7 +339,8 @@ def _encode_snapshot_chunks(
         size += item[1].data_length
         if len(chunk) >= limits.chunk_znodes or size >= MAX_CHUNK_BYTES:
             yield _encode(chunk)
-            chunk, size = [], 0
+            chunk = []
+            size = 0
     yield _encode(chunk)
 
 

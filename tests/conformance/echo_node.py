@@ -14,7 +14,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-node_name, wal = sys.argv[1], Path(sys.argv[2], "log").open("a+b", buffering=0)
+node_name = sys.argv[1]
+wal = Path(sys.argv[2], "log").open("a+b", buffering=0)
 addresses = {
     name: (socket.gethostbyname(host), int(port))
     for name, host, port in (re.split("[=:]", word) for word in sys.argv[3:])
@@ -24,7 +25,10 @@ udp_socket.bind(addresses[node_name])
 tcp_listener = socket.create_server(addresses[node_name])
 udp_socket.settimeout(0.05)
 RECORD_SIZE = int(os.environ.get("RECORD_SIZE", 2000))  # Several sectors, so it can be torn.
-values, received_numbers, alarms, timers = [], [], [], {}
+values = []
+received_numbers = []
+alarms = []
+timers = {}
 request_count = 0
 
 
@@ -62,7 +66,9 @@ def handle_request(client, f, value):
         persist(values, replaces=True)
     if f == "forget":
         cancel_timers(*timers)
-        received_numbers[:], alarms[:], request_count = [], [], 0
+        received_numbers[:] = []
+        alarms[:] = []
+        request_count = 0
     elif f == "tell":
         for number in value[1]:
             send(addresses[value[0]], "number", number)

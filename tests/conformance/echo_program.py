@@ -43,7 +43,9 @@ class EchoProgramClient:
     send_request = staticmethod(send_request)
 
     def __init__(self, address: NodeAddress, on_observation: ObservationCallback) -> None:
-        self._address, self._on_observation, self._request_count = address, on_observation, 0
+        self._address = address
+        self._on_observation = on_observation
+        self._request_count = 0
 
     async def invoke(self, op: Op) -> Op:
         self._request_count += 1
@@ -65,7 +67,8 @@ class EchoProgramClient:
 
 @plugin
 class EchoProgram(ExternalSystem):
-    name, supports = "echo", EchoSystem.supports
+    name = "echo"
+    supports = EchoSystem.supports
     capabilities = ExternalCapabilities(simulation=SimulationSupport.PYTHON)
     client_class = EchoProgramClient
 

@@ -75,7 +75,8 @@ class TraceInterpreter:
         return [] if quiet else self._output
 
     def _dispatch(self, tokens: list[str]) -> None:
-        head, args = tokens[0], tokens[1:]
+        head = tokens[0]
+        args = tokens[1:]
         handler = getattr(self, f"_do_{head}", None)
         if handler is not None:
             handler(*args)
@@ -93,7 +94,8 @@ class TraceInterpreter:
         raw_options = {
             key: _parse_value(text) for key, text in (option.split("=") for option in options)
         }
-        nodes, options_class = raw_options.pop("nodes"), options_type(SYSTEM_TYPES[name])
+        nodes = raw_options.pop("nodes")
+        options_class = options_type(SYSTEM_TYPES[name])
         assert options_class is not None
         self._system = self._patch(
             SYSTEM_TYPES[name](nodes, convert_options(options_class, raw_options))
@@ -180,7 +182,8 @@ class TraceInterpreter:
             if not isinstance(machine, ReplicatedService):
                 self._output.append(f"{name} {_format_craq_state(machine)}")
                 continue
-            raft, log = machine.raft, machine.raft.log
+            raft = machine.raft
+            log = machine.raft.log
             indices = range(log.snapshot_index + 1, log.last_index + 1)
             self._output.append(
                 f"{name} {raft.role}, term {raft.term}; log "
@@ -203,7 +206,8 @@ class TraceInterpreter:
 
     def _invoke(self, client: str, tokens: list[str]) -> None:
         """Invoke an operation with JSON or bare string values: `c1 write k 5`."""
-        f, values = tokens[0], [_parse_value(w) for w in tokens[1:]]
+        f = tokens[0]
+        values = [_parse_value(w) for w in tokens[1:]]
         self._op_count += 1
         if f in KEYED_OPERATIONS:
             key, *values = values

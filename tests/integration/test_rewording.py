@@ -38,7 +38,8 @@ def run_scenarios(*arguments: str) -> dict[str, dict[str, Any]]:
 def test_rewording_changes_only_the_text(
     group: str, exit_codes: set[int], attributions: set[str]
 ) -> None:
-    original, reworded = run_scenarios("original", group), run_scenarios("reworded", group)
+    original = run_scenarios("original", group)
+    reworded = run_scenarios("reworded", group)
 
     assert {summary["exit_code"] for summary in original.values()} == exit_codes
     assert {summary["attribution"] for summary in original.values()} == attributions
@@ -49,6 +50,7 @@ def test_rewording_changes_only_the_text(
 
 
 def test_reworded_sentence_no_longer_contains_a_reworded_fragment() -> None:
-    sentence, fragment = "{node} failed while others were down", "others were down"
+    sentence = "{node} failed while others were down"
+    fragment = "others were down"
     assert fragment not in reword(sentence) and reword(fragment) not in reword(sentence)
     assert reword(sentence).startswith("{node} ")

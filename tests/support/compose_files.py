@@ -27,7 +27,8 @@ def require_compose() -> None:
 
 def observe_declarations(plan: Plan, entry: str = "") -> dict[str, ObservedService]:
     """Stand in for `observe_project`, as if each service did what the file declares."""
-    system, observed = build_compose_system(**plan.system.options), {}
+    system = build_compose_system(**plan.system.options)
+    observed = {}
     for node in system.container_project.identities:
         name = system.container_project.containers[node].service
         endpoint = find_endpoint(system.model.services[name], system.model)
@@ -41,5 +42,5 @@ def observe_declarations(plan: Plan, entry: str = "") -> dict[str, ObservedServi
 
 def build_compose_system(*files: Path, **options: Any) -> ComposeSystem:
     """Build the system `compose` from options as a plan writes them."""
-    written = {"compose": [*map(str, files)], **options}
+    written = {"compose": list(map(str, files)), **options}
     return ComposeSystem(1, convert_options(ComposeOptions, written))

@@ -92,7 +92,8 @@ def mount_tmpfs(directory: str | Path, mode: str = "755") -> None:
 
 def mount_overlay(directory: str) -> None:
     """Keep changes to a directory from reaching the machine."""
-    upper, work = Path(f"/run/overlay{directory}/upper"), Path(f"/run/overlay{directory}/work")
+    upper = Path(f"/run/overlay{directory}/upper")
+    work = Path(f"/run/overlay{directory}/work")
     upper.mkdir(parents=True)
     work.mkdir()
     options = f"lowerdir={directory},upperdir={upper},workdir={work}"

@@ -145,8 +145,11 @@ class EngineSession:
     """
 
     def __init__(self, engine: PrivateEngine, situation: str, directory: Path) -> None:
-        self.situation, self.client, self._init = situation, engine.client, engine.init
-        self.directory, self._temporary = directory / "work", directory / "tmp"
+        self.situation = situation
+        self.client = engine.client
+        self._init = engine.init
+        self.directory = directory / "work"
+        self._temporary = directory / "tmp"
         for path in (self.directory, self._temporary):
             path.mkdir(parents=True)
             self._give_to_user(path)
@@ -348,7 +351,8 @@ def start_engine(kind: str, directory: Path) -> Iterator[PrivateEngine]:
     from tests.support.container_images import load_images
 
     _check_prerequisites(kind.removeprefix("remote-"))
-    cgroup, log = f"weaklink-test-{secrets.token_hex(4)}", directory / f"{kind}.log"
+    cgroup = f"weaklink-test-{secrets.token_hex(4)}"
+    log = directory / f"{kind}.log"
     command = engine_command(kind, cgroup, [directory, *_list_runtime_directories()])
     with (
         log.open("wb") as output,

@@ -34,7 +34,8 @@ class Transcript:
     ) -> None:
         self.chunks: list[Chunk] = []
         self.events: list[tuple[object, ...]] = []
-        self.to_server, self.to_client = bytearray(), bytearray()
+        self.to_server = bytearray()
+        self.to_client = bytearray()
         self.is_closed = False
         self._choose_error = choose_error
         self.connection = DecodedConnection(self, shared)
@@ -88,7 +89,8 @@ def decoding_proxy(
 ) -> Iterator[tuple[int, list[Transcript]]]:
     """Relay to a port on loopback. Yield the proxy's port, and a transcript per connection."""
     transcripts: list[Transcript] = []
-    stopped, shared = threading.Event(), SharedTable()
+    stopped = threading.Event()
+    shared = SharedTable()
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:

@@ -6,7 +6,8 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 posted: list[str] = []
-published, pair = threading.Event(), threading.Barrier(2)
+published = threading.Event()
+pair = threading.Barrier(2)
 
 
 class GateAppHandler(BaseHTTPRequestHandler):

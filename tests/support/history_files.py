@@ -56,11 +56,15 @@ def _generate_entries(rng: Random, atoms: tuple[str, ...], word: str) -> Iterato
     fs = rng.choice([["read", "write", "cas"], ["txn"]])
     pending: dict[int, str] = {}
     for i in range(rng.randint(1, 16)):
-        process, key, value = rng.randrange(3), rng.choice(atoms), generate_value(rng, atoms)
+        process = rng.randrange(3)
+        key = rng.choice(atoms)
+        value = generate_value(rng, atoms)
         if process in pending:
-            f, type_ = pending.pop(process), rng.choice(["ok", "ok", "fail", "info"])
+            f = pending.pop(process)
+            type_ = rng.choice(["ok", "ok", "fail", "info"])
         else:
-            f, type_ = pending.setdefault(process, rng.choice(fs)), "invoke"
+            f = pending.setdefault(process, rng.choice(fs))
+            type_ = "invoke"
         if f == "txn":
             value = f"[[{word.format(rng.choice(['r', 'w', 'append']))}, {key}, {value}]]"
         entry = {"index": str(i), "time": str(i + process), "process": str(process)}
@@ -98,7 +102,8 @@ def generate_json(rng: Random) -> str:
 
 def generate_csv(rng: Random) -> str:
     """Return a table with one row per operation or per event, which is usually well-formed."""
-    atoms, are_events = tuple(rng.sample(CELL_ATOMS, 5)), rng.random() < 0.5
+    atoms = tuple(rng.sample(CELL_ATOMS, 5))
+    are_events = rng.random() < 0.5
     names = ["process", "f", "type", "value", *(["time"] if are_events else ["start", "end"])]
     names += rng.sample(["key", "output", "old", "error", "node", "unused"], rng.randrange(4))
     time = rng.choice(["{}", "{}.25", "1790000000.{:03}", "2026-01-01T00:00:{:02}.5+01:00"]).format

@@ -171,13 +171,14 @@ class StressInterpreter:
         think_time: Nanos = 40 * MS,
         final_ops: Sequence[Op] = (),
     ) -> None:
-        self.system, self.make_op, self.rng = system, make_op, rng
-        self.clients, self.fault_duration, self.end = (
-            clients,
-            fault_duration,
-            fault_duration + recovery,
-        )
-        self.fault_interval, self.think_time = fault_interval, think_time
+        self.system = system
+        self.make_op = make_op
+        self.rng = rng
+        self.clients = clients
+        self.fault_duration = fault_duration
+        self.end = fault_duration + recovery
+        self.fault_interval = fault_interval
+        self.think_time = think_time
         self.final_ops = list(final_ops)
         self.history: list[Op] = []
         self.healed_at: Nanos = -1
@@ -277,7 +278,8 @@ class StressRun:
     def __init__(self, interpreter: StressInterpreter, result: DriverResult) -> None:
         self.history = interpreter.history
         self.client_ops = [op for op in interpreter.history if op.is_client]
-        self.healed_at, self.end = interpreter.healed_at, interpreter.end
+        self.healed_at = interpreter.healed_at
+        self.end = interpreter.end
         self.result = result
 
     @property

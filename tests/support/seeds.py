@@ -128,10 +128,8 @@ def seeds(request: pytest.FixtureRequest) -> Seeds:
 
 def _get_seeds(item: pytest.Item) -> Seeds:
     if _SEEDS_KEY not in item.stash:
-        fixed_seed, nightly = (
-            item.config.getoption("--seed"),
-            item.config.stash.get(_NIGHTLY_BUDGET_KEY, None),
-        )
+        fixed_seed = item.config.getoption("--seed")
+        nightly = item.config.stash.get(_NIGHTLY_BUDGET_KEY, None)
         override = (
             [fixed_seed] if fixed_seed is not None else nightly.fresh_seeds() if nightly else None
         )

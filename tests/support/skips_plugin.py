@@ -33,7 +33,8 @@ class SkipChecker:
     """Collects the unexpected skips of tests and of whole modules."""
 
     def __init__(self, path: Path, allowed: list[re.Pattern[str]]) -> None:
-        self.path, self.allowed = path, allowed
+        self.path = path
+        self.allowed = allowed
         self.unexpected: dict[str, str] = {}  # Reasons, by test.
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:

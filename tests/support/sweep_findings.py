@@ -32,7 +32,7 @@ def make_result(
     """Return a case with a difference. With a `code`, it also fails the check "paid"."""
     kind = EffectOutcome(outcome)
     found = Difference(
-        request, kind, deviations, "the client got 201", [*EffectOutcome].index(kind)
+        request, kind, deviations, "the client got 201", list(EffectOutcome).index(kind)
     )
     status = SweepStatus.FAILED if code else SweepStatus.DIFFERENT
     failures = (("paid", f"paid: {code}"),) * bool(code)

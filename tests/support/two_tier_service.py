@@ -20,7 +20,8 @@ def charge(key: str) -> tuple[int, bytes]:
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        status, body = 200, b"ok"
+        status = 200
+        body = b"ok"
         if self.path == "/crash":
             os.write(2, b"crashing on purpose\n")
             os._exit(3)

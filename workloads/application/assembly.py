@@ -44,7 +44,7 @@ def select_client_service(system: MultiServiceSystem, options: Mapping[str, Any]
     with collect_errors(errors):
         system.assign_clients(service)
     with collect_errors(errors):
-        requests = [*chain.from_iterable(route_operations(system, options).requests.values())]
+        requests = list(chain.from_iterable(route_operations(system, options).requests.values()))
     raise_errors(errors)
     if requests:
         receivers = (it.service for it in requests if it.kind is not RequestKind.RUN)
@@ -78,7 +78,7 @@ class ApplicationWorkload:
         if code:
             from weaklink.workloads.application.users import runtime
 
-            names = [it.name for it in code.operations] or [*requests] or [*system.supports]
+            names = [it.name for it in code.operations] or list(requests) or list(system.supports)
             self._python = runtime.PythonRuntime(system, code, self._queries, frozenset(names))
             if code.operations:
                 self.clients = self._python

@@ -52,7 +52,8 @@ class SessionKeeper:
     def __init__(
         self, log_in: Callable[[], Awaitable[HttpSession]] | None = None, timeout_s: float = 0
     ) -> None:
-        self._log_in, self._timeout_s = log_in, max(timeout_s, LOGIN_TIMEOUT_S)
+        self._log_in = log_in
+        self._timeout_s = max(timeout_s, LOGIN_TIMEOUT_S)
         self._attempt: asyncio.Task[HttpSession | str] | None = None
         self._anonymous = HttpSession()
 
@@ -140,7 +141,8 @@ class LoginStep:
     """
 
     def __init__(self, system: MultiServiceSystem, template: OperationTemplate | None) -> None:
-        self._system, self.template = system, template
+        self._system = system
+        self.template = template
         self._sampler = OperationSampler({}, Random(0))
         self._users: list[_GeneratedUser] = []
 
@@ -175,9 +177,11 @@ class LoginStep:
         template = self.template
         if template is None:
             return SessionKeeper()
-        sampler, timeout_s = self._sampler, self._system.client_settings.timeout / SECOND
+        sampler = self._sampler
+        timeout_s = self._system.client_settings.timeout / SECOND
         if script_rng:
-            sampler, timeout_s = sampler.fork(script_rng), SCRIPT_TIMEOUT_S
+            sampler = sampler.fork(script_rng)
+            timeout_s = SCRIPT_TIMEOUT_S
 
         async def log_in_with(values: Mapping[str, Any]) -> HttpSession:
             sender = make_sender(self._system, addresses, node_index, timeout_s)

@@ -66,7 +66,8 @@ def route_operations(system: MultiServiceSystem, options: Mapping[str, Any]) -> 
     Raises:
         OptionErrors: With paths relative to the workload.
     """
-    templates, login = parse_custom_operations(options), parse_login(options)
+    templates = parse_custom_operations(options)
+    login = parse_login(options)
     requests: dict[str, Sequence[OperationOptions]] = {}
     errors: list[OptionError] = []
     headers: Mapping[str, str] = {}
@@ -91,7 +92,8 @@ def _route_template(
     headers: Mapping[str, str],
 ) -> tuple[OperationOptions, ...]:
     known_names = [*template.expressions, *template.composed_fields]
-    resolved, errors = list[OperationOptions](), list[OptionError]()
+    resolved = list[OperationOptions]()
+    errors = list[OptionError]()
     for index, request in enumerate(template.requests):
         with collect_errors(errors, *([index] if template.is_list else [])):
             resolved.append(resolve_request(system, request, known_names, login))
@@ -111,7 +113,9 @@ class OperationClients:
         requests: Mapping[str, Sequence[OperationOptions]],
         login: LoginStep,
     ) -> None:
-        self._system, self._requests, self._login = system, requests, login
+        self._system = system
+        self._requests = requests
+        self._login = login
         timeout = system.client_settings.timeout
         self.client_settings = ClientSettings(
             read_operations=frozenset(),  # Even a GET may write.
@@ -132,7 +136,8 @@ class OperationClients:
         pinned: bool,
     ) -> ExternalClient:
         """Create a client. The position of `node` selects its replica of every program."""
-        node_index, settings = self._system.nodes.index(node), self.client_settings
+        node_index = self._system.nodes.index(node)
+        settings = self.client_settings
         return ServiceClient(
             self._requests,
             make_sender(self._system, addresses, node_index),
@@ -170,8 +175,10 @@ class ServiceClient:
         owners: LoginStep | None = None,
     ) -> None:
         self._owners = owners
-        self._requests, self._sender = requests, sender
-        self._sessions, self._login_wait_s = sessions, login_wait_s
+        self._requests = requests
+        self._sender = sender
+        self._sessions = sessions
+        self._login_wait_s = login_wait_s
         self._lock = asyncio.Lock()
 
     async def log_in(self, operations: Sequence[str]) -> str:
@@ -193,7 +200,7 @@ class ServiceClient:
             try:
                 session = await self._get_session(op)
             except DefiniteFailureError as error:
-                return fail(op, [*error.args], served=False)
+                return fail(op, list(error.args), served=False)
             completion = await self._sender.perform(op, requests, session, check=check_response)
         owner = self._owners.find_owner(session) if self._owners else None
         if owner is None or completion.type != OK:

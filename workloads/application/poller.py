@@ -90,9 +90,12 @@ class PropertyPoller:
         stub_calls: Sequence[StubCall] = (),
         python: PythonRuntime | None = None,
     ) -> None:
-        self._properties, self._queries, self._addresses = properties, queries, addresses
+        self._properties = properties
+        self._queries = queries
+        self._addresses = addresses
         self._python = python
-        self._clock, self._on_observation = clock, on_observation
+        self._clock = clock
+        self._on_observation = on_observation
         self.operations = OperationLog()
         self._stub_calls = stub_calls  # The driver appends to it.
         self._baselines: dict[str, QueryAnswer] = {}
@@ -144,7 +147,7 @@ class PropertyPoller:
         """
         self._record_baselines()
         polls = [asyncio.create_task(self._poll_always(*pair)) for pair in self._always]
-        tasks = [*polls]
+        tasks = list(polls)
         try:
             await run_workload()
             self._workload_end = self._clock.now()
@@ -207,18 +210,22 @@ class PropertyPoller:
                 assessment = self._assess(prop, evaluation)
                 verdict = _SMOKE_VERDICTS.get(assessment.status, Verdict.UNKNOWN)
                 is_final = verdict is Verdict.VALID or prop.kind is PropertyKind.ALWAYS
-                message, remedy = assessment.message, assessment.remedy
+                message = assessment.message
+                remedy = assessment.remedy
                 if verdict is Verdict.VALID and (
                     gap := find_missing_evidence(
                         prop, evaluation, self.operations, assessment.compared
                     )
                 ):  # A worker may still produce something to compare.
-                    verdict, is_final = Verdict.UNKNOWN, False
-                    message, remedy = gap.message, gap.remedy
+                    verdict = Verdict.UNKNOWN
+                    is_final = False
+                    message = gap.message
+                    remedy = gap.remedy
                 result = [prop.name, verdict.value, message, remedy]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
-                timeout, elapsed = progress_timeout(prop, assessment), self._clock.now() - started
+                timeout = progress_timeout(prop, assessment)
+                elapsed = self._clock.now() - started
                 limit = timeout if may_improve else min(timeout, SMOKE_RETRY_TIME)
                 if is_final or elapsed >= limit:
                     break
@@ -381,7 +388,8 @@ class PropertyPoller:
         if isinstance(prop, PythonProperty) or not prop.for_each:
             answer = await self._run_query(prop, {}, replica)
             return Evaluation(phase, asked, self._clock.now(), answer)
-        semaphore, failures = asyncio.Semaphore(MAX_CONCURRENT_QUERIES), list[QueryAnswer]()
+        semaphore = asyncio.Semaphore(MAX_CONCURRENT_QUERIES)
+        failures = list[QueryAnswer]()
         give_up_at = asked + QUERY_TIMEOUT_S * SECOND
 
         async def look_up(fields: Mapping[str, Any]) -> QueryLookup:

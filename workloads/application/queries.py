@@ -95,7 +95,9 @@ class QueryExecutor:
     def __init__(
         self, system: MultiServiceSystem, login: LoginStep, headers: Mapping[str, str] | None = None
     ) -> None:
-        self._system, self._login, self._headers = system, login, headers or {}
+        self._system = system
+        self._login = login
+        self._headers = headers or {}
         self._sessions: dict[int, SessionKeeper] = {}
         self._idle_sessions: IdleSqlSessions = {}
 
@@ -168,7 +170,8 @@ def validate_query(
     """Raise OptionErrors unless a service can answer the query."""
     message = "does not apply to the query of a property"
     preceding = query.preceding if isinstance(query, ChainedQuery) else ()
-    known_names, errors = [*placeholders], list[OptionError]()
+    known_names = list(placeholders)
+    errors = list[OptionError]()
     for index, request in enumerate(preceding):
         with collect_errors(errors, index):
             resolve_request(system, request, known_names, login)
@@ -191,7 +194,7 @@ def _find_stub(stubs: Mapping[str, QueryableStub], query: StubQuery) -> Queryabl
         raise OptionError(path, "no service is a stub", OptionCode.UNSUPPORTED)
     if query.service:
         if query.service not in stubs:
-            message = f"expected the name of a stub: {suggest_spelling(query.service, [*stubs])}"
+            message = f"expected the name of a stub: {suggest_spelling(query.service, list(stubs))}"
             raise OptionError(("service",), message, OptionCode.UNKNOWN_NAME)
         stubs = {query.service: stubs[query.service]}
     matching = [it for it in stubs.values() if query.selector in (it.name, *it.routes)]
@@ -364,12 +367,14 @@ async def _send_redis_query(command: list[Any], target: RequestTarget) -> tuple[
         The result, and the reply to which paths apply. These differ only for a scan, whose result
             is its distinct elements, and whose reply is `["0", elements]`.
     """
-    client, name = make_redis_client(target), str(command[0]).upper()
+    client = make_redis_client(target)
+    name = str(command[0]).upper()
     try:
         _, reply = await client.execute(command)
         if name not in ("SCAN", "SSCAN", "HSCAN", "ZSCAN"):
             return reply, reply
-        (cursor, found), position = reply, 1 if name == "SCAN" else 2
+        (cursor, found) = reply
+        position = 1 if name == "SCAN" else 2
         while cursor != "0":
             command = [*command[:position], cursor, *command[position + 1 :]]
             _, (cursor, more) = await client.execute(command)

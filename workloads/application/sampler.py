@@ -55,7 +55,8 @@ class OperationSampler:
     """
 
     def __init__(self, templates: Mapping[str, SampledOperation], rng: Random) -> None:
-        self._templates, self._rng = templates, rng
+        self._templates = templates
+        self._rng = rng
         dependencies = frozenset().union(
             *(template.dependencies for template in templates.values())
         )
@@ -68,7 +69,8 @@ class OperationSampler:
             for expression in template.expressions.values()
             if is_field_reference(expression) and not expression.endswith(ALL_FIELDS)
         }
-        self._unique_numbers, self._unique_counter = count(1), 0
+        self._unique_numbers = count(1)
+        self._unique_counter = 0
 
     def fork(self, rng: Random) -> OperationSampler:
         """Return a sampler that remembers no operation, and shares the sequence of `unique`."""

@@ -55,7 +55,8 @@ def derive_scripts(
     for name in sorted(enabled, key=lambda it: it in read_only):
         if any(name in script.reads for script in scripts.values()):
             continue
-        required, reads = _add_dependencies([name], operations), list[str]()
+        required = _add_dependencies([name], operations)
+        reads = list[str]()
         for read in all_reads:
             if read != name and operations[read].dependencies <= {*required, *reads}:
                 reads.append(read)
@@ -87,7 +88,8 @@ class ScriptedRandom(Random):
     """
 
     def __init__(self, variation: int, alternative: int | None = None) -> None:
-        self._variation, self._alternative = variation, alternative
+        self._variation = variation
+        self._alternative = alternative
         super().__init__("")
 
     def seed(self, a: object = None, version: int = 2) -> None:

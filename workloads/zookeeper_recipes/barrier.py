@@ -224,7 +224,8 @@ class BarrierParticipant(WatchingLockClient):
             if not is_synced:
                 self.reset_session()
                 last = yield SubOp("sync", round_path)
-                is_synced, self.session = last.type == OK, last.session
+                is_synced = last.type == OK
+                self.session = last.session
             if is_synced:
                 self.discard_watch_events()
                 last = yield SubOp("getChildren", round_path)
@@ -280,7 +281,8 @@ class BarrierOptions(HolderOptions):
 
 def barrier(options: BarrierOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of clients that repeatedly enter a barrier, work, and leave together."""
-    size, session = options.size, serialize_duration(options.session)
+    size = options.size
+    session = serialize_duration(options.session)
     settings = BarrierSettings(
         hold_time=options.hold_time,
         size=size,
@@ -363,7 +365,8 @@ class BarrierRounds:
         if not bits:
             return None
         bit = bits[ctx.pick_index(len(bits))]
-        participant, thread = self._participants[bit - 1], bit - 1
+        participant = self._participants[bit - 1]
+        thread = bit - 1
         value = [participant.round, thread % self._size + 1]
         return invoke(
             participant.f, value, process=ctx.processes[bit], key=thread // self._size + 1
@@ -383,7 +386,8 @@ class BarrierRounds:
         elif participant.f == "compute" and event.type != INFO:
             participant.f = "leave"
         else:
-            participant.round, participant.f = participant.round + 1, "enter"
+            participant.round = participant.round + 1
+            participant.f = "enter"
 
     def _has_work_left(self, thread: int) -> bool:
         """Return whether a client thread still has barrier rounds to run, and has not given up."""

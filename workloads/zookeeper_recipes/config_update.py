@@ -254,7 +254,8 @@ class ConfigUpdateGenerator:
     """Generates consecutively numbered updates of one configuration."""
 
     def __init__(self, key: int) -> None:
-        self._key, self._numbers = key, count(1)
+        self._key = key
+        self._numbers = count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:
         """Return an operation that writes the configuration's next version number."""
@@ -282,7 +283,8 @@ class ConfigOptions(RecipeOptions):
 
 def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of configuration writers and readers."""
-    keys, timeout = numbered_keys(options.keys), options.retry_timeout
+    keys = numbered_keys(options.keys)
+    timeout = options.retry_timeout
     settings = ConfigUpdateSettings(
         options.parts, options.watch, retry_timeout=timeout, op_timeout=timeout + 60 * SECOND
     )

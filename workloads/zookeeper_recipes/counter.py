@@ -176,11 +176,9 @@ class CounterRecipeOptions(RecipeOptions):
 
 def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of increments and reads."""
-    keys, read_ratio, timeout = (
-        numbered_keys(options.keys),
-        options.read_ratio,
-        options.retry_timeout,
-    )
+    keys = numbered_keys(options.keys)
+    read_ratio = options.read_ratio
+    timeout = options.retry_timeout
 
     def next_op(ctx: gen.Context) -> Op:
         f = "read" if rng.random() < read_ratio else "increment"

@@ -187,7 +187,8 @@ class LockHolderClient(RecipeClient):
 
         On success, complete with `[token, value]` at the zxid of the last write.
         """
-        rng, settings = self.rng, self.settings
+        rng = self.rng
+        settings = self.settings
         crash_index = -1
         if rng.random() < settings.crash_probability:
             crash_index = rng.randrange(1, settings.parts) if settings.parts > 1 else 0
@@ -244,7 +245,8 @@ class LockHolderClient(RecipeClient):
         The first znode is always written first, so its value is copied to any znode that differs.
         The completion's value is the number of znodes repaired.
         """
-        first, repaired = None, 0
+        first = None
+        repaired = 0
         for i, path in enumerate(self.protected_paths(op)):
             last_result = yield from self.read_znode(path)
             if last_result.type != OK and last_result.code != "no-node":
@@ -388,7 +390,9 @@ class LockOpGenerator:
     release_f = "release"
 
     def __init__(self, keys: Sequence[Any], critical_ops: Sequence[str], rng: Random) -> None:
-        self._keys, self._critical_ops, self._rng = keys, critical_ops, rng
+        self._keys = keys
+        self._critical_ops = critical_ops
+        self._rng = rng
         self._values = count(1)
         # The operations that remain in each process's current cycle.
         self._remaining_ops: dict[Any, list[str]] = {}

@@ -130,7 +130,8 @@ def apply_micro_ops(
         key: list(response.value[0]) if response.type == OK else []
         for key, response in reads.items()
     }
-    results, changed = [], {}
+    results = []
+    changed = {}
     for f, key, value in micro_ops:
         if f == "append":
             lists[key] = [*lists[key], value]

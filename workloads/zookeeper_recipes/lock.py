@@ -100,7 +100,8 @@ class SimpleLock(WatchingLockClient):
         Fails as `busy` after the retry timeout.
         """
         self.reset_session()
-        path, deadline = simple_lock_path(op.key), self.now + self.settings.retry_timeout
+        path = simple_lock_path(op.key)
+        deadline = self.now + self.settings.retry_timeout
         while self.now < deadline:
             self.discard_watch_events()
             created: Op = yield SubOp("create", [path, self.client_id, "e"])
@@ -161,7 +162,8 @@ class ScalableLock(WatchingLockClient):
         created = yield from self.enqueue(op.key, deadline)
         if created.type != OK:
             return propagate_failure(op, created)
-        (self.own_path, stat), self.session = created.value, created.session
+        (self.own_path, stat) = created.value
+        self.session = created.session
         while self.now < deadline:
             self.discard_watch_events()
             children: Op = yield SubOp("getChildren", self.parent_path(op.key))
@@ -377,7 +379,8 @@ class LockRecipeOptions(HolderOptions):
 
 def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of clients that acquire, write and release."""
-    kind, keys = options.kind, numbered_keys(options.keys)
+    kind = options.kind
+    keys = numbered_keys(options.keys)
     session = serialize_duration(options.session)
     settings = LockHolderSettings(
         fencing=options.fencing, parts=options.parts, **holder_settings_kwargs(options)
@@ -445,7 +448,8 @@ class HerdOptions(RecipeOptions):
 
 def herd(options: HerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload in which every client acquires the lock once."""
-    kind, hold_time = options.kind, options.hold_time
+    kind = options.kind
+    hold_time = options.hold_time
     timeout = (
         HERD_TIMEOUT_MARGIN + HERD_TIMEOUT_HOLDS * hold_time
         if options.retry_timeout is UNSET

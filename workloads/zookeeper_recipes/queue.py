@@ -242,7 +242,8 @@ class QueueRecipeOptions(RecipeOptions):
 
 def queue(options: QueueRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of producers and consumers."""
-    keys, put_ratio = numbered_keys(options.keys), options.put_ratio
+    keys = numbered_keys(options.keys)
+    put_ratio = options.put_ratio
     settings = QueueRecipeSettings(
         options.wait, options.retry_timeout, options.retry_timeout + 60 * SECOND
     )

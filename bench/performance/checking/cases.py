@@ -60,19 +60,23 @@ def write_history(case: CheckCase, path: Path, seed: int = 1) -> None:
     The stale read comes after 90% of the operations, and returns a value that was written after
     80% of them.
     """
-    needs_stale_read, invoked = case.has_stale_read, 0
+    needs_stale_read = case.has_stale_read
+    invoked = 0
     with path.open("w") as file:
         for event in _simulate_register(case.ops, case.clients, Random(seed)):
             invoked += event["type"] == "invoke"
             is_read_result = (event["type"], event["f"]) == ("ok", "read")
             if needs_stale_read and is_read_result and invoked >= case.ops * 9 // 10:
-                event["value"], needs_stale_read = STALE_VALUE, False
+                event["value"] = STALE_VALUE
+                needs_stale_read = False
             file.write(f"{json.dumps(event)}\n")
 
 
 def _simulate_register(ops: int, clients: int, rng: Random) -> Iterator[dict[str, Any]]:
     """Yield the events of a correct register, in time order."""
-    state, now, op_numbers = None, 0, count(1)
+    state = None
+    now = 0
+    op_numbers = count(1)
     # Each client's next step: (time, process, step, operation).
     steps: list[tuple[int, int, str, dict[str, Any]]] = sorted(
         (rng.randrange(1, 1000), process, "invoke", {}) for process in range(clients)
@@ -87,13 +91,16 @@ def _simulate_register(ops: int, clients: int, rng: Random) -> Iterator[dict[str
             if number == ops * 8 // 10:
                 op = {"f": "write", "value": STALE_VALUE}
             yield {"time": now, "process": process, "type": "invoke", **op}
-            step, mean_delay = "apply", MEAN_LATENCY_NS
+            step = "apply"
+            mean_delay = MEAN_LATENCY_NS
         elif step == "apply":
             state, op = _apply(state, op)
-            step, mean_delay = "complete", MEAN_LATENCY_NS
+            step = "complete"
+            mean_delay = MEAN_LATENCY_NS
         else:
             yield {"time": now, "process": process, **op}
-            step, mean_delay = "invoke", MEAN_PAUSE_NS
+            step = "invoke"
+            mean_delay = MEAN_PAUSE_NS
         heapq.heappush(steps, (now + 1 + int(rng.expovariate(1 / mean_delay)), process, step, op))
 
 

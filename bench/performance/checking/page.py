@@ -8,7 +8,9 @@ from typing import NamedTuple
 from bench.performance.checking.cases import CheckCase
 from bench.performance.process_tree import ProcessTreeUsage
 
-WEAKLINK, BASELINE, PORCUPINE = "Weaklink", "Baseline", "Porcupine"
+WEAKLINK = "Weaklink"
+BASELINE = "Baseline"
+PORCUPINE = "Porcupine"
 VERDICTS = {0: "valid", 1: "invalid"}  # By exit code, for all three programs.
 
 PAGE = """\

@@ -45,7 +45,8 @@ COUNTER_BOUNDS_ALGORITHM = "counter bounds"
 
 # The compiled search needs NumPy. Importing that takes longer than the Python searches need for
 # most keys that end within this many events of the history's start, so they get a few turns first.
-SHORT_HISTORY_EVENTS, SHORT_HISTORY_TURNS = 500, 3
+SHORT_HISTORY_EVENTS = 500
+SHORT_HISTORY_TURNS = 3
 # A transition table with this many entries for each operation costs less than a Python search.
 TABLE_ENTRIES_PER_OP = 8
 TURNS_BEFORE_FULL_TABLE = 15  # The largest table costs about as much as this many turns.
@@ -231,7 +232,8 @@ def _interleave_searches(
                     count = next(search)
                 except StopIteration as stop:
                     return make_key_verdict(ops, stop.value, name)
-                meter.used, usage[name] = meter.used + count - usage[name], count
+                meter.used = meter.used + count - usage[name]
+                usage[name] = count
             if meter.is_full and len(searches) > 1:
                 meter.used -= usage.popitem()[1]
                 searches.popitem()[1].close()

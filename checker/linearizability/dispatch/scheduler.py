@@ -51,11 +51,9 @@ class KeyScheduler(Generic[T]):
     def __init__(
         self, jobs: Mapping[int, KeyJob[T]], memory_limit: int, on_result: Callable[[int, T], None]
     ) -> None:
-        self._memory_limit, self._meter, self._on_result = (
-            memory_limit,
-            MemoryMeter(memory_limit),
-            on_result,
-        )
+        self._memory_limit = memory_limit
+        self._meter = MemoryMeter(memory_limit)
+        self._on_result = on_result
         # Only undecided keys have an entry.
         self._progress = {key_index: SearchProgress() for key_index in jobs}
         self._jobs = {i: job(self._meter, self._progress[i]) for i, job in jobs.items()}

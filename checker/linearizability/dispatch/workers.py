@@ -131,9 +131,13 @@ class CheckWorkerPool:
         `memory_limit` is split evenly among the workers. All workers have exited when the iteration
         ends, and their CPU time is then charged to `budget`.
         """
-        spent, wall_deadline, limit = 0, NO_LIMIT_NS, NO_LIMIT_NS
+        spent = 0
+        wall_deadline = NO_LIMIT_NS
+        limit = NO_LIMIT_NS
         if isinstance(budget, TimeBudget):
-            spent, wall_deadline, limit = budget.spent, budget.wall_deadline, budget.limit
+            spent = budget.spent
+            wall_deadline = budget.wall_deadline
+            limit = budget.limit
         shards = distribute_keys(ops_by_key, self._worker_count)
         worker_memory = memory_limit // len(shards)
         with ExitStack() as stack:

@@ -53,7 +53,8 @@ from weaklink.harness.history.integer_encoding import (
 from weaklink.harness.history.op import INFO, INVOKE, OP_TYPES, Op
 from weaklink.harness.history.values import freeze, value_key, values_equal
 
-TYPE_INVOKE, TYPE_INFO = OP_TYPES.index(INVOKE), OP_TYPES.index(INFO)
+TYPE_INVOKE = OP_TYPES.index(INVOKE)
+TYPE_INFO = OP_TYPES.index(INFO)
 
 
 def encode_history(
@@ -176,11 +177,13 @@ def _build_semantics(
         f for f in dict.fromkeys(canonical) if model.operations is None or f in model.operations
     ]
     name_ids = {f: i for i, f in enumerate(names)}
-    failure_names, failure_ids = [], {}
+    failure_names = []
+    failure_ids = {}
     if getattr(model.interpret_failure, "__func__", None) is interpret_failed_cas:
         names, failure_ids = [*names, "refused"], {"cas": len(names)}
     elif model.overrides(Model.interpret_failure):
-        failure_names, failure_ids = names, {f: len(names) + i for f, i in name_ids.items()}
+        failure_names = names
+        failure_ids = {f: len(names) + i for f, i in name_ids.items()}
     op_info: list[int] = []
     for f in canonical:
         string_count = 0 if f not in model.string_ops else 2 if f == "cas" else 1
@@ -306,10 +309,12 @@ def _validate_operations(
     Keys are inconsistent if a completion has a different key than its invocation, or if
     `is_single_key` is set and the history has several keys.
     """
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     op_ids = {op_id for key_ops in ops_by_key for op_id in key_ops.as_lists()[3]}
     for op_id in history.invocation_indices:
-        op, completion = ops[op_id], ops[max(op_id, partner[op_id])]
+        op = ops[op_id]
+        completion = ops[max(op_id, partner[op_id])]
         _resolve_op_name(model, op_id, op)
         if (
             op_id in op_ids
@@ -397,10 +402,8 @@ def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[in
                 hint = "; if values are [key, value], partition them by key (--partition-by key)"
             elif f == "append" and isinstance(result, str):
                 hint = "; if an append returns the previous string, use the model kv-fetch-append"
-            value_text, result_text = (
-                formatting.format_value(value),
-                formatting.format_value(result),
-            )
+            value_text = formatting.format_value(value)
+            result_text = formatting.format_value(result)
             return (
                 class_id,
                 f"{f} was invoked with {value_text}, but completed with {result_text}{hint}",

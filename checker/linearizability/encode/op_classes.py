@@ -80,7 +80,9 @@ class OpClassTable(Sequence[OpClass]):
     """
 
     def __init__(self, names: Sequence[str], rows: IntColumn, objects: InternedObjects) -> None:
-        self.names, self.rows, self.objects = names, rows, objects
+        self.names = names
+        self.rows = rows
+        self.objects = objects
         self._decoded: list[OpClass] | None = None
 
     def column(self, column_index: int) -> list[int]:

@@ -249,7 +249,8 @@ def as_op_table(ops: Sequence[Operation]) -> OperationTable:
     if isinstance(ops, OperationTable):
         return ops
     op_classes, class_ids = classify_ops(ops)
-    calls, rets = [op.call for op in ops], [op.ret for op in ops]
+    calls = [op.call for op in ops]
+    rets = [op.ret for op in ops]
     return OperationTable(calls, rets, class_ids, [op.op_id for op in ops], op_classes)
 
 

@@ -40,7 +40,8 @@ class OperationsByKey(Sequence[OperationTable]):
     def __init__(
         self, columns: PartitionedColumns, names: Sequence[str], objects: InternedObjects
     ) -> None:
-        self.columns, self.classes = columns, OpClassTable(names, columns.rows, objects)
+        self.columns = columns
+        self.classes = OpClassTable(names, columns.rows, objects)
         self.op_starts = as_list(columns.op_starts)
         self._cache: dict[int, OperationTable] = {}
 

@@ -109,7 +109,8 @@ def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
     The type is READ, WRITE, CAS and so on. The values are the one that it reads or compares with,
     and the one that it writes. The result is cached on `ops`.
     """
-    initial, classes = model.initial()[0], ops.classes
+    initial = model.initial()[0]
+    classes = ops.classes
     if ops.register_cache is None or ops.register_cache[0] != value_key(initial):
         is_coded = isinstance(classes, OpClassTable) and not is_pair(initial)
         info = _build_class_info(initial, classes) if is_coded else None  # type: ignore[arg-type]
@@ -128,7 +129,8 @@ def _build_class_info(initial: object, classes: OpClassTable) -> RegisterClassIn
     identify such a value by a single code.
     """
     kind, old, new = (new_column(len(classes)) for _ in range(3))
-    name_ids, initial_code = classes.name_ids(*REGISTER_OP_NAMES), classes.encode_value(initial)
+    name_ids = classes.name_ids(*REGISTER_OP_NAMES)
+    initial_code = classes.encode_value(initial)
     count, written_count = assign_value_ids(
         as_buffer(classes.rows), name_ids, initial_code, kind, old, new
     )

@@ -217,10 +217,8 @@ def fold_cas_chains(
     That edge is labeled with the chain's length. The operation with ID `keep_id` is never hidden.
     Returns the new edges and the replaced chains.
     """
-    incoming, outgoing = (
-        group_by(edges, lambda edge: edge.target),
-        group_by(edges, lambda edge: edge.source),
-    )
+    incoming = group_by(edges, lambda edge: edge.target)
+    outgoing = group_by(edges, lambda edge: edge.source)
 
     def is_inner_link(op_id: int) -> bool:
         """Return whether an operation has only one chain edge in and one chain edge out."""

@@ -105,8 +105,10 @@ def explain_key(
     Returns:
         The anomaly without its partial linearizations, and a function that finds those.
     """
-    original_model, model = model, as_model(model.specialize([op.f for op in ops]))
-    ops, end_rank = as_op_table(ops), verdict.end_rank
+    original_model = model
+    model = as_model(model.specialize([op.f for op in ops]))
+    ops = as_op_table(ops)
+    end_rank = verdict.end_rank
     explanation, counterexample = _explain_with_monitor(history, model, ops, end_rank)
     if explanation is None and type(model) is SetModel:
         explanation = _explain_with_projection(history, model, ops, verdict)
@@ -173,10 +175,8 @@ def _explain_with_monitor(
         and (violation := registry.MONITORS[monitor].explain_violation(model, ops, end_rank))
     ):
         return None, None
-    explanation, counterexample = (
-        MONITOR_EXPLAINERS[monitor](history, violation, ops.op_returning_at(end_rank)),
-        None,
-    )
+    explanation = MONITOR_EXPLAINERS[monitor](history, violation, ops.op_returning_at(end_rank))
+    counterexample = None
     value_by_id = {op.op_id: op.value for op in explanation.ops}
     if isinstance(violation, RegisterConflict):
         isolated_ops = standalone_ops(violation, end_rank)
@@ -261,13 +261,13 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
 
     It includes the concurrent operations on `key`, and names any fault that was active.
     """
-    history, ops, explanation, culprit = (
-        context.history,
-        context.ops,
-        context.explanation,
-        context.culprit,
-    )
-    events, partner, index = history.ops, history.partner, history.op_index
+    history = context.history
+    ops = context.ops
+    explanation = context.explanation
+    culprit = context.culprit
+    events = history.ops
+    partner = history.partner
+    index = history.op_index
     end_time = events[partner[last_op.op_id]].time
     shown_ids = [
         *(() if explanation.failed_op_id is None else (explanation.failed_op_id,)),
@@ -289,7 +289,8 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     optional = explanation.optional_ids
     if not explanation.start_states:  # Indeterminate operations need not be marked as optional.
         optional = frozenset(op.op_id for op in ops if op.op_id in optional and op.is_certain)
-    invocation, completion = events[culprit.op_id], events[partner[culprit.op_id]]
+    invocation = events[culprit.op_id]
+    completion = events[partner[culprit.op_id]]
     fault_suffix = format_fault_context(
         find_fault_and_epoch_intervals(history),
         invocation.time,
@@ -317,7 +318,7 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         start_states=explanation.start_states,
         violation_label="saw the older value" if explanation.newer_op else "",
         folded_chains=tuple(
-            FoldedChain(index(f.source), index(f.target), (*map(index, f.ops),)) for f in folds
+            FoldedChain(index(f.source), index(f.target), tuple(map(index, f.ops))) for f in folds
         ),
         optional_ops=tuple(index(op.op_id) for op in explanation.ops if op.op_id in optional),
         omitted_op_count=explanation.omitted_count,

@@ -64,7 +64,8 @@ def explain_search_violation(
     Returns:
         The explanation, and the counterexample for which to show partial linearizations, if any.
     """
-    model, prefix = cuts.model, cuts.ops
+    model = cuts.model
+    prefix = cuts.ops
     example = minimized = minimize_counterexample(cuts, last_op, budget)
     states = find_possible_states(
         model,
@@ -111,10 +112,8 @@ def _counterexample_from_ids(
         for op in nearby_ops
         if op.op_id not in required_ids and not cuts.is_observer(op)
     ]
-    required, start_states = (
-        [op for op in cuts.ops if op.op_id in required_ids],
-        [cuts.model.initial()],
-    )
+    required = [op for op in cuts.ops if op.op_id in required_ids]
+    start_states = [cuts.model.initial()]
     relevant = drop_irrelevant_ops(cuts.model, required + others, start_states)
     others = [op for op in reversed(relevant) if op.op_id not in required_ids]
     if len(others) > (room := MAX_LISTED_OPS - len(required)):
@@ -187,7 +186,8 @@ def find_possible_states(
     )
     if states is None or len(states) > MAX_PROBED_STATES:
         return []
-    checker, possible_states = BoundedChecker(budget, MAX_PROBE_WORK), []
+    checker = BoundedChecker(budget, MAX_PROBE_WORK)
+    possible_states = []
     for state in (state for state in states if state is not UNCHOSEN_STATE):
         probe = Operation(
             PROBE_OP, value_key(state), None, last_op.call, last_op.ret, last_op.op_id

@@ -102,7 +102,9 @@ class _OptionalOpPruner:
     """Applies the rules of `drop_irrelevant_ops` to the operations with IDs in `optional_ids`."""
 
     def __init__(self, model: Model, optional_ids: Collection[int], max_steps: int) -> None:
-        self._model, self._optional_ids, self._remaining_steps = model, optional_ids, max_steps
+        self._model = model
+        self._optional_ids = optional_ids
+        self._remaining_steps = max_steps
 
     def drop_impossible(self, ops: list[Operation], start_states: Sequence[Any]) -> list[Operation]:
         """Drop the operations that are illegal in every state reachable from `start_states`."""
@@ -110,7 +112,8 @@ class _OptionalOpPruner:
         waiting = [op for op in ops if _op_kind(self._model, op) != OBSERVER]
         unvisited = list(reached.values())
         while unvisited:
-            state, still_waiting = unvisited.pop(), []
+            state = unvisited.pop()
+            still_waiting = []
             for op in waiting:
                 if not self._is_legal_in(op, state):
                     still_waiting.append(op)
@@ -138,7 +141,8 @@ class _OptionalOpPruner:
 
     def drop_surplus(self, ops: list[Operation]) -> list[Operation]:
         """Drop the updates that have a substitute for every use of their resulting state."""
-        model, returns = self._model, sorted(op.ret for op in ops)
+        model = self._model
+        returns = sorted(op.ret for op in ops)
         dependents = [op for op in ops if _op_kind(model, op) != BLIND]
         max_runs = sum(op.op_id not in self._optional_ids for op in dependents)
 
@@ -152,7 +156,8 @@ class _OptionalOpPruner:
                 continue
             users = (op for op in dependents if self._is_legal_in(op, state))
             max_uses = len(list(islice(users, max_runs)))
-            blind_count, count_by_class = 0, Counter[int]()
+            blind_count = 0
+            count_by_class = Counter[int]()
             for op, class_id in zip(writers, classify_ops(writers)[1], strict=True):
                 if blind_count + count_by_class[class_id] >= max_uses:
                     surplus_ids.add(op.op_id)

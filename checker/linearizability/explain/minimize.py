@@ -37,10 +37,12 @@ from weaklink.harness.contracts.checker import CheckBudget
 
 MAX_OPS_AFTER_CUT = 3_000  # Completed operations, for the relaxed search.
 # Operations added to a candidate, without and with an anchor.
-MAX_ADDED_OPS, MAX_ADDED_OPS_WITH_ANCHOR = (40, 12)
+MAX_ADDED_OPS = 40
+MAX_ADDED_OPS_WITH_ANCHOR = 12
 MAX_PAIRS = 150  # Applies separately to operations that precede and that overlap the last one.
 # These apply separately to all pairs and to all anchors.
-MAX_CONFIGURATIONS, MAX_STEPS = (20_000, 200_000)
+MAX_CONFIGURATIONS = 20_000
+MAX_STEPS = 200_000
 MAX_CANDIDATES = 5  # The smallest of these is used.
 SMALL_ENOUGH_OPS = 3  # A counterexample of this size ends the search.
 MAX_RECHECK_WORK = 300_000  # For all rechecks together.
@@ -81,7 +83,9 @@ class CounterexampleFinder:
     """
 
     def __init__(self, cuts: HistoryCuts, last_op: Operation, budget: CheckBudget) -> None:
-        self._cuts, self._last_op, self._budget = cuts, last_op, budget
+        self._cuts = cuts
+        self._last_op = last_op
+        self._budget = budget
 
     def pair_seeds(self) -> Iterator[SeedCandidate]:
         """Yield pairs of operations from which to start building a counterexample.
@@ -93,7 +97,8 @@ class CounterexampleFinder:
         Operations that returned before the violating one was called are tried first, and then those
         that overlap it. Within each group, the latest return comes first.
         """
-        cuts, last_op = self._cuts, self._last_op
+        cuts = self._cuts
+        last_op = self._last_op
         for offset in (cuts.count_unreturned(last_op.call), 0):
             for op in cuts.by_return[offset : offset + MAX_PAIRS]:
                 if op.is_certain and op.op_id != last_op.op_id:
@@ -151,7 +156,8 @@ class CounterexampleFinder:
         The first suffix starts `distance` calls before the operation that revealed the violation.
         The distance doubles after each attempt. Returns None if no counterexample is found.
         """
-        ops, seed_ops = self._cuts.ops, [self._last_op]
+        ops = self._cuts.ops
+        seed_ops = [self._last_op]
         last_index = next(i for i, op in enumerate(ops) if op.op_id == self._last_op.op_id)
         added: list[Operation] = []
         with suppress(RelaxedSearchLimitError):
@@ -208,7 +214,8 @@ class CounterexampleFinder:
         possible. The counterexample starts as late in the history as possible. `search` tests
         whether a subset is still non-linearizable.
         """
-        cuts, cut = self._cuts, search.cut
+        cuts = self._cuts
+        cut = search.cut
         added = minimize_subset(added, lambda subset: search.is_nonlinearizable(seed_ops + subset))
         start_rank = min(op.call for op in seed_ops + added)
         if cut.starts_mid_history and start_rank > cut.start_rank:

@@ -46,7 +46,8 @@ COMPARISONS_PER_VISIT = 64  # This many comparisons cost as much as visiting one
 BUDGET_POLL_INTERVAL = 100  # In configurations.
 MAX_CONFIGURATIONS = 10_000  # Beyond this, nothing is reported.
 # Limits for linearizing the full prefix in addition to the counterexample.
-MAX_FULL_PREFIX_OPS, MAX_FULL_PREFIX_CONFIGURATIONS = (300, 2_000)
+MAX_FULL_PREFIX_OPS = 300
+MAX_FULL_PREFIX_CONFIGURATIONS = 2_000
 MAX_ILLEGAL_OPS = 12
 MAX_SHOWN_STEPS = 60  # Only the last steps of a linearization are shown.
 
@@ -124,12 +125,10 @@ class _PartialLinearizationSearch:
     def __init__(
         self, model: Model, example: Counterexample, max_visits: int, budget: CheckBudget
     ) -> None:
-        self._model, self._example, self._max_visits, self._budget = (
-            model,
-            example,
-            max_visits,
-            budget,
-        )
+        self._model = model
+        self._example = example
+        self._max_visits = max_visits
+        self._budget = budget
         ops = example.relaxed_ops
         self._is_observer = make_observer_predicate(model, ops)
         self._class_by_id = dict(zip((op.op_id for op in ops), classify_ops(ops)[1], strict=True))
@@ -166,7 +165,7 @@ class _PartialLinearizationSearch:
             distinct.setdefault((goal.op_id, value_key(order.state)), (goal, order))
         return tuple(
             self._describe_dead_end(history, *dead_end)
-            for dead_end in [*distinct.values()][:MAX_LINEARIZATIONS]
+            for dead_end in list(distinct.values())[:MAX_LINEARIZATIONS]
         )
 
     # Finding dead ends.
@@ -234,7 +233,8 @@ class _PartialLinearizationSearch:
             else:
                 for successor in self._successors(order, open_ops):
                     predecessors.setdefault(enqueue(successor), []).append(i)
-        viable, pending = set(at_goal), list(at_goal)
+        viable = set(at_goal)
+        pending = list(at_goal)
         for i in pending:  # The list grows during iteration.
             pending += set(predecessors.get(i, ())) - viable
             viable.update(predecessors.get(i, ()))
@@ -328,7 +328,8 @@ class _PartialLinearizationSearch:
         next but is illegal. The others are concurrent with it, and are either illegal too or leave
         `goal` illegal.
         """
-        model, state = self._model, order.state
+        model = self._model
+        state = order.state
         others = [
             op
             for op in self._remaining_ops(order, self._ops)

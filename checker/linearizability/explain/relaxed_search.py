@@ -55,7 +55,9 @@ class RelaxedSearch:
         is_observer: Callable[[Operation], bool],
         relevant_ops: Sequence[Operation] | None = None,
     ) -> None:
-        self._model, self.cut, self._is_observer = abstract_model(model, cut.ops), cut, is_observer
+        self._model = abstract_model(model, cut.ops)
+        self.cut = cut
+        self._is_observer = is_observer
         free_ops = cut.ops if relevant_ops is None else relevant_ops
         self._updates = sorted((op for op in free_ops if not is_observer(op)), key=_call_rank)
         op_classes, class_ids = classify_ops(cut.ops)
@@ -97,11 +99,14 @@ class RelaxedSearch:
         earliest: dict[tuple[int, int], int] = {}
         # Ordered by earliest time, then by the most kept operations linearized.
         heap: list[tuple[int, int, int, LinearizationPath]] = []
-        tiebreak, max_visited = count(), self.visited + MAX_CONFIGURATIONS
+        tiebreak = count()
+        max_visited = self.visited + MAX_CONFIGURATIONS
 
         def is_dominated(node: LinearizationPath) -> bool:
             """Return whether the state is reached earlier, or with an indeterminate op to spare."""
-            mask, state, time = node.done_mask, node.state, node.earliest_rank
+            mask = node.done_mask
+            state = node.state
+            time = node.earliest_rank
             return earliest[mask, state] < time or any(
                 earliest.get((mask ^ bit, state), FOREVER) <= time
                 for bit in indeterminate_bits
@@ -173,13 +178,16 @@ class RelaxedSearch:
         used only once. `free_updates` has groups of equal updates, which can be used repeatedly.
         """
         # The first return of a pending kept operation.
-        time, deadline = node.earliest_rank, FOREVER
-        ready, pending_mask = [], ~node.done_mask
+        time = node.earliest_rank
+        deadline = FOREVER
+        ready = []
+        pending_mask = ~node.done_mask
         while (i := (pending_mask & -pending_mask).bit_length() - 1) < len(kept) and kept[
             i
         ].call < deadline:
             ready.append((1 << i, kept[i]))
-            deadline, pending_mask = min(deadline, kept[i].ret), pending_mask & (pending_mask - 1)
+            deadline = min(deadline, kept[i].ret)
+            pending_mask = pending_mask & (pending_mask - 1)
         if time >= deadline:
             return []
         nodes = []
@@ -213,10 +221,11 @@ class RelaxedSearch:
         Another operation refutes `order` if it appears more than once. It also refutes `order` if
         it certainly took effect, but cannot be inserted anywhere.
         """
-        nodes, kept_ids = order.prefixes(), {op.op_id for op in kept}
+        nodes = order.prefixes()
+        kept_ids = {op.op_id for op in kept}
         use_counts = Counter(node.op.op_id for node in nodes)
         # For each position, the earliest return among the later steps.
-        deadlines = [*accumulate((node.op.ret for node in nodes[:0:-1]), min, initial=FOREVER)][
+        deadlines = list(accumulate((node.op.ret for node in nodes[:0:-1]), min, initial=FOREVER))[
             ::-1
         ]
 

@@ -75,7 +75,9 @@ class ResponseMinimizer:
         last_op: Operation,
         budget: CheckBudget,
     ) -> None:
-        self._history, self._model, self._last_op = history, model, last_op
+        self._history = history
+        self._model = model
+        self._last_op = last_op
         self._ops = ops
         self._prefix_length = bisect_right(ops, last_op.ret, key=lambda op: op.call)
         self._checker = BoundedChecker(budget, MAX_RECHECK_WORK)
@@ -158,7 +160,8 @@ class ResponseMinimizer:
         without its response, any of those writes could explain the read. It is None if neither
         argument applies.
         """
-        read, ops = self._last_op, self._op_by_id.values()
+        read = self._last_op
+        ops = self._op_by_id.values()
         if type(self._model) not in (RegisterModel, CasRegisterModel) or read.f != "read":
             return None
         writers = [op for op in ops if stores_value(op.f, op.value, read.result)]
@@ -275,7 +278,8 @@ class ResponseMinimizer:
     @cached_property
     def _returns(self) -> list[tuple[int, int]]:
         """The `(timestamp, event number)` of each operation's return, sorted."""
-        times, partner = self._history.times, self._history.partner
+        times = self._history.times
+        partner = self._history.partner
         return sorted(
             (times[partner[op.op_id]], op.ret) for op in self._op_by_id.values() if op.is_certain
         )
@@ -283,7 +287,9 @@ class ResponseMinimizer:
 
 def _find_failed_ops(history: History, model: Model, last_op: Operation) -> Iterator[int]:
     """Yield the IDs of the failed operations on the same object as `last_op`."""
-    ops, partner, key = history.ops, history.partner, history.ops[last_op.op_id].key
+    ops = history.ops
+    partner = history.partner
+    key = history.ops[last_op.op_id].key
     if history.columns is None:
         ends = [i for i, op in enumerate(ops) if op.type == FAIL]
     else:
@@ -406,7 +412,8 @@ def describe_hidden_results(
     op_names = ops_by_model.get(type(model), ("increment",))
     for op in select_ops(ops, lambda f, _: f in op_names):
         if op.is_certain and op.result is not None:
-            invocation, completion = history.ops[op.op_id], history.ops[history.partner[op.op_id]]
+            invocation = history.ops[op.op_id]
+            completion = history.ops[history.partner[op.op_id]]
             is_hidden = (
                 values_equal(invocation.value, completion.value) and invocation.f != "increment"
             )

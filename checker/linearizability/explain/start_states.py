@@ -49,7 +49,8 @@ class HistoryCuts:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
-        self.model, self.ops = model, ops
+        self.model = model
+        self.ops = ops
         self.is_register = type(model) in (RegisterModel, CasRegisterModel) or (
             type(model) is KvModel
             and not select_ops(ops, lambda f, _: f in ("append", "increment"))
@@ -170,7 +171,8 @@ class HistoryCuts:
         ):
             return predicate
         # Fall back to the effects in the states that the exhaustive search reached.
-        scan, changing = (self._scan, self._scan.table.mutating_classes())
+        scan = self._scan
+        changing = self._scan.table.mutating_classes()
         update_ids = {
             op.op_id for op, c in zip(scan.ops, scan.class_of, strict=True) if c in changing
         }

@@ -79,11 +79,9 @@ def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexamp
     abstracted = abstract_model(model, example.ops)
     if abstracted is model or any(_observes_merged_state(abstracted, op) for op in example.ops):
         return example
-    unobservable, reached, pending = (
-        set(example.optional_ids),
-        set(example.start_states),
-        list(example.start_states),
-    )
+    unobservable = set(example.optional_ids)
+    reached = set(example.start_states)
+    pending = list(example.start_states)
     for state in pending:  # The list grows during iteration.
         for op in example.ops:
             next_state = abstracted.step(state, op.f, op.value, op.result)

@@ -54,7 +54,8 @@ def is_nonlinearizable(
         while (i := (pending & -pending).bit_length() - 1) < len(ops) and not predecessors[
             i
         ] & ~done:
-            op, pending = ops[i], pending & (pending - 1)
+            op = ops[i]
+            pending = pending & (pending - 1)
             if not successors[i] & done:
                 next_state = model.step(state, op.f, op.value, op.result)
                 stack += [] if next_state is None else [(done | 1 << i, next_state)]

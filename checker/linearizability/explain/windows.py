@@ -56,7 +56,10 @@ class WindowedFinder:
     """Finds a counterexample that ends with `last_op`, in the history of a register."""
 
     def __init__(self, cuts: HistoryCuts, last_op: Operation, budget: CheckBudget) -> None:
-        self._cuts, self._model, self._last_op, self._budget = cuts, cuts.model, last_op, budget
+        self._cuts = cuts
+        self._model = cuts.model
+        self._last_op = last_op
+        self._budget = budget
         self._ops_by_window: dict[tuple[int, int], list[Operation]] = {}
         self._examined_states: set[Any] = set()
 
@@ -114,7 +117,8 @@ class WindowedFinder:
 
     def _minimize(self, added: Sequence[Operation]) -> Counterexample:
         """Drop the unnecessary ones of `added`, which conflict with the last operation."""
-        cuts, last_op = self._cuts, self._last_op
+        cuts = self._cuts
+        last_op = self._last_op
         required = [op for op in added if op.is_certain]
         fixed = [last_op, *(op for op in added if not op.is_certain)]
         required = minimize_subset(
@@ -163,7 +167,7 @@ class WindowedFinder:
         """
         ops = [op for op in self._cuts.ops if op.is_certain]
         suppliers = [op for op in ops if self._leads_to(op, state)]
-        last_returns = [*accumulate((op.ret for op in suppliers), max, initial=-1)]
+        last_returns = list(accumulate((op.ret for op in suppliers), max, initial=-1))
         consumed_at = -1
         observers = (
             op for op in ops if self._sees(op, state) and not self._sees(op, (OTHER_STATE,))

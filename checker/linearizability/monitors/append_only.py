@@ -81,7 +81,8 @@ class StateChain(Struct):
         event number: that of the earliest return of any operation that wrote or read this state or
         a later one.
         """
-        deadlines, deadline = {}, FOREVER
+        deadlines = {}
+        deadline = FOREVER
         for position in range(self.max_position(), self.start, -1):
             write_ret = self.writers[position].ret if position in self.writers else FOREVER
             read_rets = [op.ret for op in self.readers.get(position, ())]
@@ -252,5 +253,6 @@ def check_real_time_order(chain: StateChain, slack: int = 0) -> Contradiction | 
                     return Contradiction(OUT_OF_ORDER, (op, last_called, *between))
             for op in to_record:
                 if last_called is None or op.call > last_called.call:
-                    last_called, next_write = op, chain.writers.get(position - slack + 1)
+                    last_called = op
+                    next_write = chain.writers.get(position - slack + 1)
     return None

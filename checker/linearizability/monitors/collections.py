@@ -173,7 +173,9 @@ class _CollectionPrefix:
     """
 
     def __init__(self, find_conflict: ConflictFinder, grouped: CollectionOps, end: int) -> None:
-        self._find_conflict, self._elements, self._end = find_conflict, grouped.elements, end
+        self._find_conflict = find_conflict
+        self._elements = grouped.elements
+        self._end = end
         self._empty_takes = [op for op in grouped.empty_takes if op.ret <= end]
         self.indeterminate_takes = [
             as_of_rank(op, end) for op in grouped.indeterminate_takes if op.call <= end
@@ -339,7 +341,7 @@ class _CollectionPrefix:
             if self._conflicts and self._untaken_intervals(conflict)
             else []
         )
-        ops = [*indeterminate]
+        ops = list(indeterminate)
         for tried in self._conflicts if indeterminate else [conflict]:
             ops += [
                 *tried.empty_takes,
@@ -358,7 +360,9 @@ class _CollectionPrefix:
 
     def _put_and_take(self, interval: PresenceInterval) -> PutTakePair:
         """Return the operations that inserted and removed the value of `interval`."""
-        put, take, end = interval.element.put, interval.element.take, self._end
+        put = interval.element.put
+        take = interval.element.take
+        end = self._end
         return PutTakePair(
             as_of_rank(put, end), as_of_rank(take, end) if take.call <= end else None
         )

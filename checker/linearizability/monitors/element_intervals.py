@@ -103,7 +103,8 @@ def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
     twice.
     """
     elements: dict[Hashable, ElementOps] = {}
-    empty_takes, indeterminate_takes = [], []
+    empty_takes = []
+    indeterminate_takes = []
     for op in ops:
         if op.f == model.put_op:
             elements.setdefault(value_key(op.value), ElementOps(len(elements))).put = op
@@ -138,16 +139,15 @@ def presence_intervals(
     """
     intervals = []
     for element in elements:
-        put_call, put_ret, take_call, take_ret = (
-            element.put.call,
-            element.put.ret,
-            element.take.call,
-            element.take.ret,
-        )
+        put_call = element.put.call
+        put_ret = element.put.ret
+        take_call = element.take.call
+        take_ret = element.take.ret
         if take_ret > end:
             if put_ret > end or assignment is None:
                 continue
-            take_call, take_ret = assignment.get(element, element.first_take_call), DRAIN_RANK + 1
+            take_call = assignment.get(element, element.first_take_call)
+            take_ret = DRAIN_RANK + 1
             if take_call > end:
                 take_call = DRAIN_RANK
         intervals.append(
@@ -168,10 +168,13 @@ class IntervalUnion:
     def add(self, low: int, high: int) -> None:
         """Add the open interval from `low` to `high`, unless it is empty."""
         if low < high:
-            first, last = bisect_right(self._highs, low), bisect_left(self._lows, high)
+            first = bisect_right(self._highs, low)
+            last = bisect_left(self._lows, high)
             if first < last:
-                low, high = min(low, self._lows[first]), max(high, self._highs[last - 1])
-            self._lows[first:last], self._highs[first:last] = [low], [high]
+                low = min(low, self._lows[first])
+                high = max(high, self._highs[last - 1])
+            self._lows[first:last] = [low]
+            self._highs[first:last] = [high]
 
     def span_containing(self, rank: int) -> tuple[int, int]:
         """Return `(low, high)` of the interval that contains the event position `rank`.

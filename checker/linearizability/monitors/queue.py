@@ -63,9 +63,9 @@ def find_conflict(
     by_put = sorted(intervals, key=attrgetter("put_call"))
     put_calls = [interval.put_call for interval in by_put]
     # min_take_ret[i] is the earliest take_ret in by_put[i:].
-    min_take_ret = [
-        *accumulate([interval.take_ret for interval in reversed(by_put)], min, initial=FOREVER)
-    ][::-1]
+    min_take_ret = list(
+        accumulate([interval.take_ret for interval in reversed(by_put)], min, initial=FOREVER)
+    )[::-1]
     for a in intervals:
         if min_take_ret[bisect_right(put_calls, a.put_ret)] < a.take_call:
             b = next(b for b in intervals if a.put_ret < b.put_call and b.take_ret < a.take_call)

@@ -294,7 +294,8 @@ class _RegisterPrefix:
         `value` is the ID of a value in that chain. An operation that wrote or read `value` returned
         before an operation on an earlier value was called.
         """
-        later, call = self._writer[value], self._blocks.prior_call[value]
+        later = self._writer[value]
+        call = self._blocks.prior_call[value]
         if self._rets[later] > call:
             call = max(call, self._calls[later])
             reads = (i for i, kind in enumerate(self._kind) if kind == READ)
@@ -314,9 +315,11 @@ class _RegisterPrefix:
 
         Each of them expects the value that the previous one wrote, so none can have been first.
         """
-        state, block = self._blocks.state, self._blocks.block
+        state = self._blocks.state
+        block = self._blocks.block
         value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
-        i, path = self._writer[value], []
+        i = self._writer[value]
+        path = []
         while i not in path:
             path.append(i)
             i = self._writer[self._old[i]]
@@ -343,11 +346,13 @@ class _RegisterPrefix:
             self._op_returning_at(self._blocks.start[self._blocks.block[self._op_value(late)]])
             for late in (late_a, late_b)
         )
-        first, second = self._simplest_edge(early_a, late_b), self._simplest_edge(early_b, late_a)
+        first = self._simplest_edge(early_a, late_b)
+        second = self._simplest_edge(early_b, late_a)
         involved: dict[int, None] = {}
         for i, j in ((first[0], second[1]), (second[0], first[1])):
             ends = [x for x in (i, j) if x >= 0]
-            value_a, value_b = self._op_value(ends[0]), self._op_value(ends[-1])
+            value_a = self._op_value(ends[0])
+            value_b = self._op_value(ends[-1])
             cas_path = self._cas_path(value_a, value_b) or self._cas_path(value_b, value_a)
             involved |= {
                 x: None for x in (*map(self._value_writer, ends), *ends, *cas_path) if x >= 0
@@ -386,7 +391,9 @@ class _RegisterPrefix:
         Returns None if there is no such failure. Contradictions among several failures are left to
         failed_cas.py.
         """
-        calls, rets, old = self._calls, self._rets, self._old
+        calls = self._calls
+        rets = self._rets
+        old = self._old
         failed = [
             i
             for i, kind in enumerate(self._kind)
@@ -410,7 +417,8 @@ class _RegisterPrefix:
         Only values that were certainly written are included. The event is the earliest return of an
         operation on the value, or on a later value that compare-and-sets derived from it.
         """
-        written_by, heads = {}, self._blocks.heads
+        written_by = {}
+        heads = self._blocks.heads
         for head in heads[: heads.index(-1)]:
             rank = FOREVER
             for value in reversed(list(self._iter_chain(head))):
@@ -419,7 +427,8 @@ class _RegisterPrefix:
 
     def _present_until(self, value: int) -> int:
         """Return the event number until which the register must still have held `value`."""
-        blocks, successor = self._blocks, self._blocks.successor[value]
+        blocks = self._blocks
+        successor = self._blocks.successor[value]
         replaced = self._calls[self._writer[successor]] if successor >= 0 else -1
         return max(blocks.prior_call[value], blocks.max_call[value], replaced)
 
@@ -430,7 +439,8 @@ class _RegisterPrefix:
         can have replaced the value. Second, every other write is either ordered before the value's
         write or called after `ret`.
         """
-        blocks, own_block = self._blocks, self._blocks.block[value]
+        blocks = self._blocks
+        own_block = self._blocks.block[value]
         for i in range(bisect_left(self._calls, ret)):
             new = self._new[i]
             if self._kind[i] == CAS and self._old[i] == value:
@@ -455,7 +465,8 @@ class _RegisterPrefix:
             late: The index of a later operation that shows that the value was still there. None
                 means that nothing could have replaced the value.
         """
-        old, early = self._old[failed], self._op_returning_at(written_by)
+        old = self._old[failed]
+        early = self._op_returning_at(written_by)
         writer = self._writer[old]
         if writer >= 0 and self._rets[writer] < self._calls[failed]:
             early = writer  # the simplest explanation
@@ -506,7 +517,8 @@ def standalone_ops(
     Returns:
         The operations in call order.
     """
-    values, indices = conflict.values, conflict.indices if indices is None else indices
+    values = conflict.values
+    indices = conflict.indices if indices is None else indices
     writer = {values.new[i]: i for i in indices if values.new[i] >= 0}
     initial_cas = _find_initial_cas(conflict, writer)
     ops = []
@@ -531,7 +543,8 @@ def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int
 
     `writer` maps each value ID to the index of the operation that wrote the value.
     """
-    values, last = conflict.values, -1
+    values = conflict.values
+    last = -1
     if conflict.second_edge and min(conflict.first_edge[0], conflict.second_edge[0]) < 0:
         i = (conflict.second_edge if conflict.first_edge[0] < 0 else conflict.first_edge)[1]
         value = values.new[i] if values.new[i] >= 0 else values.old[i]
@@ -573,7 +586,8 @@ def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:
 
     Returns None if the result would have more than MAX_GROUNDED_OPS operations.
     """
-    values, involved = conflict.values, set(conflict.indices)
+    values = conflict.values
+    involved = set(conflict.indices)
     writer = {new: i for i, new in enumerate(values.new) if new >= 0}
     for i in conflict.indices:
         while values.kind[i] == CAS and (i := writer.get(values.old[i], i)) not in involved:

@@ -41,7 +41,8 @@ WRONG_MEMBERSHIP = "wrong membership"
 PROJECTED_OPS_PER_SLICE = 2_000
 
 OpsByElement = dict[Any, list[Operation]]
-_CALL, _RET = attrgetter("call"), attrgetter("ret")
+_CALL = attrgetter("call")
+_RET = attrgetter("ret")
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
@@ -279,7 +280,8 @@ class GrowOnlySetLevels:
             missing = set(element_keys(later.result)) - set(element_keys(earlier.result))
             return [self._adds[next(iter(missing))]]
         ops = [self._adds[value_key(op.value)] for op in (earlier, later) if op.f == "contains"]
-        first, second = value_key(earlier.value), value_key(later.value)
+        first = value_key(earlier.value)
+        second = value_key(later.value)
         if "read" in (earlier.f, later.f) or first == second:
             return ops
         reads = (read for seen, read in self._reads if first in seen and second not in seen)
@@ -295,7 +297,8 @@ def find_element_violation(ops: Sequence[Operation]) -> PrefixSearch:
     A linearization of the set is also one of each projection, so the prefix that ends with this
     response is not linearizable. The converse is false: a result of None proves nothing.
     """
-    first, work = FOREVER, 0
+    first = FOREVER
+    work = 0
     for projection in _iter_projections(ops):
         if _is_violated(projection, first - 1):
             ends = return_ranks(projection)

@@ -64,9 +64,11 @@ def find_conflict(
         while not_called and definite[not_called[-1]].put_call < s:
             called.append(not_called.pop())
         while first in remaining:
-            f, last = definite[first].take_call, first + 1
+            f = definite[first].take_call
+            last = first + 1
             while (further := bisect_left(put_rets, f, last)) > last:
-                f, last = max(f, remaining.range_max(last, further)), further
+                f = max(f, remaining.range_max(last, further))
+                last = further
             wrapping = [i for i in called if i < last and definite[i].take_ret > f]
             if not wrapping:
                 cluster = [definite[i] for i in range(first, last) if i in remaining]
@@ -94,22 +96,28 @@ class _MaxSegmentTree:
 
     def remove(self, index: int) -> None:
         """Remove the entry at `index`, so that range maximum queries ignore it."""
-        tree, node, maximum = self._tree, self._size + index, -1
+        tree = self._tree
+        node = self._size + index
+        maximum = -1
         while node and tree[node] != maximum:
             tree[node] = maximum
-            maximum, node = max(maximum, tree[node ^ 1]), node // 2
+            maximum = max(maximum, tree[node ^ 1])
+            node = node // 2
 
     def range_max(self, first: int, last: int) -> int:
         """Return the largest entry whose index is at least `first` and less than `last`.
 
         Removed entries are ignored. Return -1 if the range has no other entries.
         """
-        tree, maximum = self._tree, -1
-        first, last = first + self._size, last + self._size
+        tree = self._tree
+        maximum = -1
+        first = first + self._size
+        last = last + self._size
         while first < last:
             if first % 2 and tree[first] > maximum:
                 maximum = tree[first]
             if last % 2 and tree[last - 1] > maximum:
                 maximum = tree[last - 1]
-            first, last = (first + 1) // 2, last // 2
+            first = (first + 1) // 2
+            last = last // 2
         return maximum

@@ -155,7 +155,8 @@ class _VersionChain:
 
         Returns a contradiction if that is inconsistent with the operations recorded so far.
         """
-        chain, version = self.chain, _op_version(op)
+        chain = self.chain
+        version = _op_version(op)
         if version is None:
             if op.f == "refused":
                 self._failed_cas.setdefault(op.value[0], []).append(op)
@@ -178,7 +179,8 @@ class _VersionChain:
     def _record_value(self, version: int, value: Any, op: Operation) -> Contradiction | None:
         """Record that `op` saw `value` at `version`, and return any contradiction."""
         if version not in self._values:
-            self._values[version], self._value_sources[version] = value, op
+            self._values[version] = value
+            self._value_sources[version] = op
         elif not values_equal(self._values[version], value):
             source = self._value_sources.get(version)
             return Contradiction(CONFLICTING_VALUES, (source, op) if source else (op,), version)
@@ -201,7 +203,8 @@ class _VersionChain:
 
         Returns a contradiction if some version has no candidate, and otherwise None.
         """
-        writers, values = self.chain.writers, self._values
+        writers = self.chain.writers
+        values = self._values
         deadlines = self._deadlines = self.chain.deadlines()
         for version, ops in self._candidates.items():
             for op in ops:
@@ -231,8 +234,11 @@ class _VersionChain:
         Returns None if every failure can be explained. Call this only after `fill_gaps` and
         `check_real_time_order` have passed.
         """
-        chain, top = self.chain, self.chain.max_position()
-        starts, last_call, version = [-1], -1, chain.start
+        chain = self.chain
+        top = self.chain.max_position()
+        starts = [-1]
+        last_call = -1
+        version = chain.start
         while self._failed_cas:
             failed_cas = self._failed_cas.get(version, ())
             starts = _prune_starts(starts, failed_cas)
@@ -254,7 +260,8 @@ class _VersionChain:
                 next_starts |= {rank for rank in (earliest, *calls) if earliest <= rank < deadline}
             if not next_starts:
                 return self._spurious_failure(version, starts[-1])
-            starts, version = sorted(next_starts), version + 1
+            starts = sorted(next_starts)
+            version = version + 1
         return None
 
     def _extend_chain(self, version: int) -> bool:

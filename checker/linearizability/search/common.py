@@ -169,8 +169,10 @@ class EventScan:
         """
         op_classes, class_of = classify_ops(ops)
         self.table = StateTable(model, op_classes)
-        table, count = self.table, len(op_classes)
-        has_completed, has_indeterminate = [0] * count, [0] * count
+        table = self.table
+        count = len(op_classes)
+        has_completed = [0] * count
+        has_indeterminate = [0] * count
         for op, c in zip(ops, class_of, strict=True):
             if op.is_certain:
                 has_completed[c] = 1
@@ -262,14 +264,17 @@ class EventScan:
 
     def _build_view(self, k: int) -> StepView:
         """Group the operations in progress at the `k`-th return by how they affect state."""
-        kinds, class_of, bits = self.table.kinds, self.class_of, self.bits
+        kinds = self.table.kinds
+        class_of = self.class_of
+        bits = self.bits
         previous_ret = self.ops[self.returns[k - 1]].ret if k else -1
         observers: list[tuple[int, int]] = []
         new_observers: list[tuple[int, int]] = []
         groups: tuple[dict[int, list[int]], dict[int, list[int]]] = ({}, {})
         blind_mask = 0
         for i in self._open_by_step[k]:
-            c, bit = class_of[i], bits[i]
+            c = class_of[i]
+            bit = bits[i]
             kind = kinds[c]
             if kind == OBSERVER:
                 observers.append((bit, c))
@@ -349,4 +354,5 @@ def drop_unobservable(
                 while t < count and table[target_states[c], sensitive_classes[t]] == ILLEGAL:
                     t += 1
                 if t == count:
-                    has_indeterminate[c], is_changed = 0, True
+                    has_indeterminate[c] = 0
+                    is_changed = True

@@ -113,7 +113,8 @@ def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFir
         state: The ID of the model's current state.
         done: A bit mask of the in-progress operations that are already linearized.
     """
-    view, step = scan.view(k), scan.table.next
+    view = scan.view(k)
+    step = scan.table.next
     moves = []
     for groups in (view.updates, view.blind_writes):
         for group in groups:
@@ -142,7 +143,8 @@ def _advance(scan: EventScan, k: int, state: int, done: int) -> DepthFirstConfig
     Returns:
         The updated `(k, state, done)`.
     """
-    last, step = len(scan.returns), scan.table.next
+    last = len(scan.returns)
+    step = scan.table.next
     while k < last:
         view = scan.view(k)
         for bit, c in view.observers:

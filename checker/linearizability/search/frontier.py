@@ -242,7 +242,8 @@ class _StepMoves:
         self._writes = []
         for group in view.blind_writes:
             after = table.target_states[group.op_class]
-            satisfies, enables = self._satisfied_observers(after), self._enabled_updates(after)
+            satisfies = self._satisfied_observers(after)
+            enables = self._enabled_updates(after)
             is_goal = group.op_class == view.op_class
             if satisfies or enables or is_goal:
                 self._writes.append((group.bits, after, satisfies, enables, is_goal))
@@ -293,7 +294,8 @@ class _StepMoves:
             A tuple `(state, done, good, used, is_final)` for each extension. `is_final` says
                 whether the extension includes the operation that returns next.
         """
-        view, bit = self._view, self._view.bit
+        view = self._view
+        bit = self._view.bit
         seeks_observer = self._kind == OBSERVER
         moves = []
         for bits, after, satisfies, enables, is_goal in self._writes:

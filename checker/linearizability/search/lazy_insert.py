@@ -140,10 +140,13 @@ class LazyInsertScan(EventScan):
         Each item is the new partial linearization and the event number at which the operation takes
         effect.
         """
-        k, done, prefix = config.step, config.done, config.list_prefix
+        k = config.step
+        done = config.done
+        prefix = config.list_prefix
         earliest_by_class: dict[int, int] = {}
         for i in sorted(self.open_ops(k), key=lambda i: self.ops[i].ret):
-            result, t = self._results[i], max(now, self.ops[i].call)
+            result = self._results[i]
+            t = max(now, self.ops[i].call)
             if done & self.bits[i] or t >= earliest_by_class.get(self.class_of[i], FOREVER):
                 continue
             earliest_by_class[self.class_of[i]] = t
@@ -197,7 +200,8 @@ class LazyInsertScan(EventScan):
                     yield from self._take(config, put, max(t, put.call))
                     latest = put.call if put.end < t else latest
             return
-        earliest, best = FOREVER, (FOREVER, 0)
+        earliest = FOREVER
+        best = (FOREVER, 0)
         for put in config.pending:
             if put.call < earliest and put.value == value:
                 earliest = put.call
@@ -248,7 +252,8 @@ class LazyInsertScan(EventScan):
             return tuple([q for q in others if q.end > t or q.priority >= put.priority])
         if self._model_type is not StackModel:
             return others[_count_ended(others, put.call) :]
-        low, high = _count_ended(others, min(put.end, t)), _count_ended(others, t)
+        low = _count_ended(others, min(put.end, t))
+        high = _count_ended(others, t)
         below = [replace(q, end=put.end) for q in others[low:high] if q.call < put.end]
         return others[:low] + tuple(sorted(below)) + others[high:]
 
@@ -270,7 +275,8 @@ class LazyInsertScan(EventScan):
             used: The number of indeterminate removals used so far.
             prefix: For a list, the elements placed so far.
         """
-        start_step, last = k, len(self.returns)
+        start_step = k
+        last = len(self.returns)
         while k < last and done & (bit := self.bits[self.returns[k]]):
             done &= ~bit
             k += 1

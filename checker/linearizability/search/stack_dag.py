@@ -98,7 +98,8 @@ def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSear
     generator that periodically yields its size, so that the caller can suspend it. It returns the
     event number at which the history first becomes non-linearizable, or None if it never does.
     """
-    dag, frontier = StackSetDag(), {0: EMPTY_STACK}
+    dag = StackSetDag()
+    frontier = {0: EMPTY_STACK}
     work = 0
     for k in range(len(scan.returns)):
         view = scan.view(k)
@@ -117,7 +118,8 @@ def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSear
                 for bits, c in groups:
                     bit = next((bit for bit in bits if not done & bit), 0)
                     for next_id in dag.apply_op(set_id, *scan.table.classes[c]) if bit else ():
-                        level, new_done = levels[count + 1], done | bit
+                        level = levels[count + 1]
+                        new_done = done | bit
                         level[new_done] = yield from dag.union(
                             level.get(new_done, NO_STACKS), next_id
                         )

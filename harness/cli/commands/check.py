@@ -424,7 +424,8 @@ def _print_etcd_report(report: HistoryReport, result: CheckResult, as_json: bool
         echo_json(report)
     if as_json or (report.exit_code == EXIT_OK and is_quiet()):
         return report.exit_code
-    data, violations = report.data, result.data.get("violations", ())
+    data = report.data
+    violations = result.data.get("violations", ())
     reason = f": {result.summary or result.message}" if result.message else ""
     row = [f"{result.verdict}{reason}", *list_remedies(result.findings, result.message)]
     lines = [] if violations else format_rows({ETCD_MODEL: row})

@@ -32,7 +32,8 @@ def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
 
 
 def _list_demos(plans: Mapping[str, Plan]) -> None:
-    features, width = demos.probe_features(), max(map(len, plans))
+    features = demos.probe_features()
+    width = max(map(len, plans))
     for stem, plan in plans.items():
         hints = demos.list_missing_dependencies(plan, features)
         echo(f"{'no ' if hints else 'yes'}  {stem:<{width}}  {sanitize_line(plan.title)}")

@@ -118,10 +118,8 @@ def _format_failure_groups(
     """
     paragraphs = []
     for group in triage.groups:
-        failed_runs, states = (
-            failures.get(group.signature),
-            [mark.state for mark in group.statuses[-2:]],
-        )
+        failed_runs = failures.get(group.signature)
+        states = [mark.state for mark in group.statuses[-2:]]
         state_changed = not group.statuses[-1].runs and group.state not in (states[0], NOT_RUN)
         if not (failed_runs or state_changed or group.signature in retried):
             continue
@@ -170,7 +168,7 @@ def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
     '--batch 8 or 2, nodes 2'
     """
     names = [name for name in runs[0] if all(name in run for run in runs)]
-    values = {name: [*dict.fromkeys(str(run[name]) for run in runs)] for name in names}
+    values = {name: list(dict.fromkeys(str(run[name]) for run in runs)) for name in names}
     for choices in values.values():
         if len(choices) > MAX_ITEMS_SHOWN:
             choices[MAX_ITEMS_SHOWN:] = ["others"]

@@ -109,7 +109,8 @@ def check_saved_run(
     run_dir = plan_loader.find_run_directory(name)
 
     def serialize(checked: RecheckedRun, evidence: RunEvidence) -> dict[str, Any]:
-        plan, driver = checked.run.plan, checked.driver
+        plan = checked.run.plan
+        driver = checked.driver
         return serialize_run(plan, driver, run_dir, checked.outcomes, evidence, checked.exit_code)
 
     def announce(verdicts: RecheckedRun) -> None:

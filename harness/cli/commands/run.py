@@ -67,7 +67,7 @@ def run_plans(
         if jobs > 1 or executor.dask_scheduler:
             with show_count_progress("all", "runs done") as counter:
                 run_in_parallel(
-                    [*map(as_plan, runs)],
+                    list(map(as_plan, runs)),
                     overrides,
                     executor,
                     jobs,
@@ -133,7 +133,8 @@ def _run_with_progress(
     Returns:
         The result, and whether the status line was printed.
     """
-    plan, has_status_line = as_plan(runnable), False
+    plan = as_plan(runnable)
+    has_status_line = False
 
     def print_status(verdicts: RunResult) -> None:
         nonlocal has_status_line
@@ -188,7 +189,8 @@ def replay_run(
     arguments are those of `prepare_replay`.
     """
     replay = prepare_replay(name, results_dir, debug_node, debug_time)
-    plan, overrides = replay.plan, replay.overrides
+    plan = replay.plan
+    overrides = replay.overrides
     try:
         outcome, _ = run_in_user_namespace(
             partial(_run_with_progress, overrides, replay.command, replay_failure=False), plan

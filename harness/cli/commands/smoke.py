@@ -29,14 +29,15 @@ from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespa
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
-MAX_LINE_LENGTH, MAX_TRACE_LINES = 400, 60
+MAX_LINE_LENGTH = 400
+MAX_TRACE_LINES = 60
 _OUTCOME_LABELS = {"fail": "fail (no effect)", "info": "info (outcome unknown)"}
 
 
 def run_smoke_tests(names: Sequence[str], overrides: PlanOverrides, *, as_json: bool) -> int:
     """Perform and print a smoke run of each plan, and return the exit code."""
     exit_codes = []
-    for plan in [*map(make_smoke_plan, plan_loader.build_plans(names, overrides))]:
+    for plan in list(map(make_smoke_plan, plan_loader.build_plans(names, overrides))):
         result = run_in_user_namespace(run_smoke, plan)
         if as_json:
             error = {"error": asdict(result.error)} if result.error else {}
@@ -50,10 +51,10 @@ def run_smoke_tests(names: Sequence[str], overrides: PlanOverrides, *, as_json: 
 
 def _print_result(plan: Plan, result: SmokeResult) -> None:
     for step in result.steps:
-        block = format_block(f"{step.kind} {step.name}", [*_format_step(step)])
+        block = format_block(f"{step.kind} {step.name}", list(_format_step(step)))
         echo(f"{block}\n", color="green" if step.is_ok else "red")
     for node, lines in result.log_tails.items():
-        echo(format_block(f"end of the log of {node}", [*map(_shorten, lines)]) + "\n")
+        echo(format_block(f"end of the log of {node}", list(map(_shorten, lines))) + "\n")
     operations = sum(step.kind == "operation" for step in result.steps)
     details = ["smoke run", plan.driver.value, pluralize(operations, "operation")]
     print_status_line(result.exit_code, format_status_line(result.exit_code, plan.name, details))
@@ -64,13 +65,13 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
     if result.error:
         hint = result.error.fields.get("hint", "")
         print_indented([f"{result.error.message} [{result.error.code}]", *hint.splitlines()])
-    elif advice := [*format_advice(result.steps)]:
+    elif advice := list(format_advice(result.steps)):
         echo("\n".join(["", *advice]))
 
 
 def format_advice(steps: Sequence[SmokeStep]) -> Iterator[str]:
     """Yield lines that say what to correct or remove, if only a part of the plan works."""
-    if groups := [*find_steps_to_correct(steps)]:
+    if groups := list(find_steps_to_correct(steps)):
         yield "Other requests worked. Correct these parts of the plan, or remove them:"
     for cause, *dependents in groups:
         yield f"  {cause.kind} `{cause.name}`"

@@ -48,7 +48,9 @@ class ClusterOperator:
         get_layout: Callable[[ClusterMember], NodeLayout],
         adapter_failures: AdapterFailures,
     ) -> None:
-        self._config, self._system, self._get_layout = config, system, get_layout
+        self._config = config
+        self._system = system
+        self._get_layout = get_layout
         self._adapter_failures = adapter_failures
         self._reconfigured: dict[NodeId, ExternalSystem] = {}
         self._backup = b""
@@ -86,10 +88,8 @@ class ClusterOperator:
             self._system, MultiServiceSystem
         ):
             new_system.ca_file = self._system.ca_file
-        old_service, new_service = (
-            self._system.service_of(member.name),
-            new_system.service_of(member.name),
-        )
+        old_service = self._system.service_of(member.name)
+        new_service = new_system.service_of(member.name)
         if isinstance(old_service, SupportsMembership) and isinstance(
             new_service, SupportsMembership
         ):
@@ -117,7 +117,8 @@ class ClusterOperator:
 
         The result is {} if the node was never reconfigured, is not running, or reports no version.
         """
-        version, name = "", member.name
+        version = ""
+        name = member.name
         service = self._system.service_of(name)
         is_running = member.process is not None and not member.paused
         if name in self._reconfigured and is_running and isinstance(service, SupportsVersion):
@@ -140,9 +141,11 @@ class ClusterOperator:
         Raises:
             InfrastructureError: If the tool fails or the backup is empty.
         """
-        call, service = member.host.call, self._system.service_of(member.name)
+        call = member.host.call
+        service = self._system.service_of(member.name)
         assert isinstance(service, SupportsBackup)  # Checked with the plan.
-        backup_dir, old_data_dir = f"{member.directory}/backup", f"{member.data_dir}.old"
+        backup_dir = f"{member.directory}/backup"
+        old_data_dir = f"{member.data_dir}.old"
         backup_path = f"{backup_dir}/all"
         if isinstance(action, Backup):
             await call(host_files.remove_directory, backup_dir)

@@ -59,7 +59,8 @@ def select_hosts(
         return ContainerHosts(
             config.system.container_project, directory, reaper, fills_disks=fills_disks
         )
-    requested, names = config.hosts, all_node_ids(config.system)
+    requested = config.hosts
+    names = all_node_ids(config.system)
     shares_network = (
         not isinstance(config.system, ExternalSystem)
         or options.network_backend == NetworkBackend.PROXY
@@ -122,7 +123,8 @@ async def select_fabric(
     """
     if hosts.kind == SimulatedHosts.kind:
         return SimulatedFabric()
-    names, is_external = all_node_ids(config.system), isinstance(config.system, ExternalSystem)
+    names = all_node_ids(config.system)
+    is_external = isinstance(config.system, ExternalSystem)
     backend = options.network_backend
     can_relay = (
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT

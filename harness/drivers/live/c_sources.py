@@ -29,7 +29,7 @@ SHIM_FLAGS = (*EXECUTABLE_FLAGS, "-shared", "-fPIC", "-pthread", "-ldl")
 
 def build_key(source: Path, options: Sequence[str]) -> str:
     """Return a hash of a file and of the options with which it is built."""
-    return hashlib.sha256(source.read_bytes() + repr([*options]).encode()).hexdigest()[:16]
+    return hashlib.sha256(source.read_bytes() + repr(list(options)).encode()).hexdigest()[:16]
 
 
 def glibc_version() -> str | None:

@@ -179,7 +179,8 @@ class LiveClientPool:
 
         With pipelining, a group of threads shares one client.
         """
-        op, pipeline = command.op, self._config.pipeline
+        op = command.op
+        pipeline = self._config.pipeline
         group = command.thread - command.thread % pipeline
         client_id = self._client_id_by_group.get(group, f"c{op.process}")
         client = self._clients.get(client_id) or self._create_workload_client(
@@ -364,7 +365,9 @@ class ExternalClientGateway:
         `addresses` says how clients reach each node. Responses are passed to `on_message(client_id,
         message)`.
         """
-        self._provider, self._node, self._addresses = provider, node, addresses
+        self._provider = provider
+        self._node = node
+        self._addresses = addresses
         self._on_message = on_message
         self._sessions: dict[tuple[NodeId, bool], _GatewaySession] = {}
         self._spare_sessions: list[_GatewaySession] = []  # Only for slow-start clients.

@@ -17,7 +17,9 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.drivers.live.shared_int_array import map_slots, write_slots
 
 CLOCK_CONTROL_FILE = "clock"  # In the node's directory.
-OFFSET_SLOT, STROBE_DELTA_SLOT, STROBE_PERIOD_SLOT = 0, 1, 2
+OFFSET_SLOT = 0
+STROBE_DELTA_SLOT = 1
+STROBE_PERIOD_SLOT = 2
 STALL_THRESHOLD = 2 * SECOND  # A longer gap between readings means that the controller stalled.
 
 
@@ -63,7 +65,8 @@ class ControllerClock(MonotonicClock):
         """Return the nanoseconds since the run started, excluding stalls of the controller."""
         now = time.monotonic_ns()
         if self._last_reading is not None:
-            elapsed, self._last_reading = now - self._last_reading, now
+            elapsed = now - self._last_reading
+            self._last_reading = now
             if elapsed > STALL_THRESHOLD:
                 self.stalled_time += elapsed
                 self.stalls.append((now - elapsed, now))
@@ -195,7 +198,8 @@ class NamedTimers:
         The timer fires if its deadline has passed. A timer that is not due yet is scheduled again.
         A cancelled timer is removed.
         """
-        timer.armed_deadline, timer.handle = -1, None
+        timer.armed_deadline = -1
+        timer.handle = None
         if timer.deadline < 0:
             del self._timers[name]
             return

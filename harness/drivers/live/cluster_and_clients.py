@@ -88,9 +88,11 @@ class LiveEnvironment:
         self.cluster = _create_cluster(config, directory, self.options)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
         self.property_poller: PollerPort | None = None
-        self._is_smoke, self._records_steps = config.is_smoke, config.records_steps
+        self._is_smoke = config.is_smoke
+        self._records_steps = config.records_steps
         self.trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
-        self._properties, self._on_observation = config.properties, on_observation
+        self._properties = config.properties
+        self._on_observation = on_observation
         self._application = config.application
         self._supports = config.system.supports
 

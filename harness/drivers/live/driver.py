@@ -122,11 +122,9 @@ class _LiveRun:
             self._on_observation,
             lambda: self._observation_count,
         )
-        self._clock, self._cluster, options = (
-            environment.clock,
-            environment.cluster,
-            environment.options,
-        )
+        self._clock = environment.clock
+        self._cluster = environment.cluster
+        options = environment.options
         cluster = environment.cluster
         self._nemesis = self._create_nemesis_executor()
         self._wake_timers = NamedTimers(loop, self._clock, self._on_wake)

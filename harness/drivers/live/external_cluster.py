@@ -132,7 +132,8 @@ RELAY_WARNING = (
 class ExternalCluster(LiveCluster):
     """A cluster whose nodes are external programs."""
 
-    _disks_class, _startup_class = ExternalDisks, StartupSequence
+    _disks_class = ExternalDisks
+    _startup_class = StartupSequence
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
         super().__init__(config, directory, options)
@@ -191,7 +192,9 @@ class ExternalCluster(LiveCluster):
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
-        config, system, network = self._config, self.system, self.network
+        config = self._config
+        system = self.system
+        network = self.network
         services = {name: system.service_of(name) for name in self._nodes}
         faults = config.step_faults
         if any(it.step.receiver == DISK for it in faults) and config.hosts != SIMULATED_BACKEND:
@@ -330,7 +333,8 @@ class ExternalCluster(LiveCluster):
     def add_step_fault(self, fault: StepFault, on_reached: Callable[[NodeId], None]) -> None:
         """Wait for a fault's step from now on, then call `on_reached` with the affected node."""
         self._check_step_effect(fault)
-        self._step_faults[fault.trigger], self._step_callbacks[fault.trigger] = fault, on_reached
+        self._step_faults[fault.trigger] = fault
+        self._step_callbacks[fault.trigger] = on_reached
         self.network.interception.add_rule(fault.to_rule())
 
     def _check_step_effect(self, fault: StepFault) -> None:
@@ -370,7 +374,8 @@ class ExternalCluster(LiveCluster):
         return process if isinstance(process, SupportsSenderKill) else None
 
     async def _kill_sender(self, action: KillSender) -> ActionResult:
-        tag, process = action.fault.trigger, self._get_sender_tree(action.node)
+        tag = action.fault.trigger
+        process = self._get_sender_tree(action.node)
         self._killed_senders[tag] = action.node
         if process and await process.kill_sender(self._step_origins[tag].handle):
             return ActionResult(True, "", {"killed": 1})
@@ -378,7 +383,8 @@ class ExternalCluster(LiveCluster):
         return ActionResult(False, f"the sending process of {action.node} was not found")
 
     def _mark_step_fault(self, action: MarkStepFault) -> ActionResult:
-        tag, evidence = action.fault.trigger, {}
+        tag = action.fault.trigger
+        evidence = {}
         self._step_reached.clear()
         if action.is_active and (reason := self._step_skip_reasons.get(tag)):
             return ActionResult(False, reason)

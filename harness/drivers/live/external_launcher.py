@@ -122,10 +122,8 @@ class ExternalLauncher:
         """
         if self.job_parent:
             job.directory = str(self.job_parent / job.name)
-        port_names, address = (
-            self._system.service_of(job.name).node_settings.ports,
-            job.host.address,
-        )
+        port_names = self._system.service_of(job.name).node_settings.ports
+        address = job.host.address
         ports = dict(zip(port_names, find_free_ports(address, len(port_names)), strict=True))
         job_address = self._network.to_advertised_address(NodeAddress(job.name, address, ports))
         spec = self._system.launch(
@@ -153,7 +151,8 @@ class ExternalLauncher:
         if self.trust_directory:
             environment = add_trust_variables(spec.environment, self.trust_directory)
             spec = replace(spec, environment=environment)
-        service, call = self._system.service_of(member.name), member.host.call
+        service = self._system.service_of(member.name)
+        call = member.host.call
         cwd = self.operator.get_system(member.name).service_of(member.name).node_settings.cwd
         directory = locate_working_directory(cwd) or member.directory
         if cwd and isinstance(member.host, RemoteHost):
@@ -216,7 +215,8 @@ class ExternalLauncher:
 
     def _get_layout(self, member: ClusterMember) -> NodeLayout:
         """Return a node's own address, the addresses of its peers, and its directory."""
-        network, name = self._network, member.name
+        network = self._network
+        name = member.name
         return (
             network.to_advertised_address(network.addresses[name]),
             network.get_advertised_addresses(name),

@@ -55,7 +55,8 @@ class ExternalNetwork:
         self, config: DriverConfig, hosts: HostGroup, nodes: Mapping[NodeId, ClusterMember]
     ) -> None:
         assert isinstance(config.system, ExternalSystem)
-        self._config, self._system = config, config.system
+        self._config = config
+        self._system = config.system
         self._hosts = hosts
         self._nodes = nodes
         self._base_port = config.driver_options(LiveOptions).base_port
@@ -139,7 +140,7 @@ class ExternalNetwork:
         """Return a message if another program has taken a port of a node that is down, or ""."""
         address = self.addresses[member.name]
         return await member.host.call(
-            describe_port_conflict, member.host.address, [*address.ports.values()]
+            describe_port_conflict, member.host.address, list(address.ports.values())
         )
 
     async def describe_wrong_port(self, member: ClusterMember) -> str:

@@ -99,7 +99,8 @@ class ReadinessProbe:
         """
         settings = self._system.service_of(member.name).node_settings
         deadline = time.monotonic() + settings.startup_timeout_s
-        address, process = self._network.addresses[member.name], member.process
+        address = self._network.addresses[member.name]
+        process = member.process
 
         async def is_serving() -> bool:
             if settings.ready_log_pattern:
@@ -196,7 +197,9 @@ async def poll_role(
     interval_s = max(interval_s, service.node_settings.role_interval_s)
     role: Role | None = None
     while True:
-        previous, role, is_confirmed = role, None, True
+        previous = role
+        role = None
+        is_confirmed = True
         if member.is_active():
             process = member.process
             with adapter_failures.catch("role", member.name):

@@ -33,10 +33,13 @@ from weaklink.harness.drivers.live.shared_int_array import map_slots, read_slots
 MAX_CLOCK_POLLS = 100  # How many times to check whether a program has read its clock.
 CLOCK_POLL_INTERVAL_S = 0.02
 # The slots that follow those in clocks_and_timers.py, and the total number of slots.
-READ_COUNT_SLOT, LAST_OFFSET_SLOT, SLOT_COUNT = (3, 4, 5)
+READ_COUNT_SLOT = 3
+LAST_OFFSET_SLOT = 4
+SLOT_COUNT = 5
 CLOCK_FILE_ENV_VAR = "WEAKLINK_CLOCK"
 
-_ELF_MAGIC, _PT_INTERP = b"\x7fELF", 3
+_ELF_MAGIC = b"\x7fELF"
+_PT_INTERP = 3
 _GO_BUILDINFO_MAGIC = b"\xff Go buildinf:"
 
 
@@ -74,7 +77,8 @@ class ExternalClocks:
             return await _wait_for_clock_read(member)
 
         is_inactive = member.process is None or member.paused
-        call, wal = member.host.call, Path(member.wal_path)
+        call = member.host.call
+        wal = Path(member.wal_path)
         try:
             return await clock_disk_faults.apply_clock_fault(
                 action, call, wal, None if is_inactive else read_clock

@@ -42,7 +42,8 @@ def inspect_log(path: str, start: int = 0) -> tuple[str, str, int]:
             file.seek(max(start if start <= size else 0, size - SEARCHED_BYTES))
             text = file.read(SEARCHED_BYTES).decode(errors="replace")
     except OSError:
-        text, size = "", 0
+        text = ""
+        size = 0
     return read_tail(path), find_fatal_error(text), size
 
 

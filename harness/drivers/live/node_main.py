@@ -144,7 +144,8 @@ class NodeRuntime:
         """Connect to the peers, and start the state machine with the records from the WAL."""
         assert self._state_machine is not None
         await self._transport.connect()
-        self._clock.origin, self._clock.base_offset = request.origin, request.base_offset
+        self._clock.origin = request.origin
+        self._clock.base_offset = request.base_offset
         self._warmup = request.warmup
         try:
             records = self._wal.load()
@@ -255,7 +256,8 @@ class NodeRuntime:
             else:
                 ready.append(deferred.popleft())
         # `_emit_or_defer` emits only while the queue is empty, so swap it out temporarily.
-        remaining, self._deferred = (deferred, deque())
+        remaining = deferred
+        self._deferred = deque()
         for effect in ready:
             self._emit_or_defer(effect)
         self._deferred = remaining

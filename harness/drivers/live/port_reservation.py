@@ -26,7 +26,9 @@ from weaklink.harness.contracts.external_system import NodeAddress
 
 PORT_RANGE = range(20_000, 30_000)  # Below the kernel's ephemeral port range.
 IN_USE = "in use"
-_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST_DUMP = 4, 20, 0x301
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_NLM_F_REQUEST_DUMP = 0x301
 _DIAG_REQUEST = struct.Struct("=IHH8xBBxxI48x")  # nlmsghdr and inet_diag_req_v2.
 _NO_TIME_WAIT = struct.pack("ii", 1, 0)
 TCP_LISTEN = "0A"  # A socket state in /proc/net/tcp.
@@ -56,7 +58,8 @@ class PortReservation:
         Call this once the node listens on its client port. Only that port is tested, and the
         program is assumed to treat its other ports in the same way.
         """
-        address, client_port = self._address.address, self._address.ports.get("client")
+        address = self._address.address
+        client_port = self._address.ports.get("client")
         if (
             client_port is None
             or self._is_shared
@@ -130,7 +133,8 @@ def find_free_ports(address: str, count: int) -> list[int]:
 
 def _shuffle_lazily(values: Sequence[int]) -> Iterator[int]:
     """Yield `values` in a random order, and draw only as many random numbers as are consumed."""
-    rng, remaining = random.SystemRandom(), list(values)
+    rng = random.SystemRandom()
+    remaining = list(values)
     while remaining:
         yield remaining.pop(rng.randrange(len(remaining)))
 
@@ -244,7 +248,8 @@ def _dump_listeners(sock: socket.socket, family: int) -> Iterator[int]:
     header = _DIAG_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST_DUMP
     sock.send(_DIAG_REQUEST.pack(*header, family, socket.IPPROTO_TCP, 1 << int(TCP_LISTEN, 16)))
     while True:
-        data, offset = sock.recv(1 << 16), 0
+        data = sock.recv(1 << 16)
+        offset = 0
         while offset < len(data):
             length, kind, error = struct.unpack_from("=IH10xi", data, offset)
             if kind != _SOCK_DIAG_BY_FAMILY:

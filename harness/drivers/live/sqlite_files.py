@@ -43,7 +43,9 @@ class SqliteFinder:
     def __init__(
         self, roots: Sequence[str], excluded: Sequence[str], uses_timestamps: bool = True
     ) -> None:
-        self._roots, self._excluded, self._uses_timestamps = roots, excluded, uses_timestamps
+        self._roots = roots
+        self._excluded = excluded
+        self._uses_timestamps = uses_timestamps
         self._listings: dict[str, tuple[float | None, list[str], list[str]]] = {}
         self._other_files: set[str] = set()
 
@@ -56,7 +58,8 @@ class SqliteFinder:
         try:
             files, children = self._list(directory)
         except NotADirectoryError:
-            files, children = [directory], []
+            files = [directory]
+            children = []
         except OSError:
             return
         files[:] = [it for it in files if it not in self._other_files]
@@ -119,7 +122,7 @@ def _may_be_database(name: str) -> bool:
 def read_version(path: str, uses_timestamps: bool) -> str:
     wal_index = _read(f"{path}-shm", _WAL_INDEX_BYTES)
     parts = _read(path, _HEADER_BYTES), _read(f"{path}-journal"), wal_index or _read(f"{path}-wal")
-    numbers = [*map(zlib.crc32, parts)]
+    numbers = list(map(zlib.crc32, parts))
     for suffix in ("", "-wal"):
         with suppress(FileNotFoundError):
             status = os.stat(path + suffix)

@@ -296,11 +296,14 @@ async def _request(member: ClusterMember, request: Any, timeout_s: float) -> Any
         response = await member.request(send, timeout_s)
     except TimeoutError:
         if isinstance(request, control_channel.NodeStateRequest):
-            code, event = ErrorCode.DUMP_FAILED, "did not report its state"
+            code = ErrorCode.DUMP_FAILED
+            event = "did not report its state"
         elif isinstance(request, control_channel.ClockRequest):
-            code, event = ErrorCode.NODE_UNRESPONSIVE, "did not report its clock"
+            code = ErrorCode.NODE_UNRESPONSIVE
+            event = "did not report its clock"
         else:
-            code, event = ErrorCode.NODE_START_TIMEOUT, "was not ready"
+            code = ErrorCode.NODE_START_TIMEOUT
+            event = "was not ready"
         raise await member.make_error(code, f"{event} within {timeout_s:.0f} s") from None
     if isinstance(response, control_channel.ProcessFailed):
         raise InfrastructureError.from_info(response.error.with_context(node=member.name))

@@ -216,7 +216,8 @@ class StdioCluster(LiveCluster):
 
     def _deliver_to_service(self, request: StdioMessage) -> bool:
         """Let a built-in service, such as a key-value store, answer a request. Return True."""
-        service, body = self._services[request.dest], request.body
+        service = self._services[request.dest]
+        body = request.body
         reply = {**service.handle_request(request.src, body), "in_reply_to": body.get("msg_id")}
         response = StdioMessage(request.dest, request.src, reply)
         self._route_message(request.dest, response, json.encode(response))
@@ -276,7 +277,8 @@ class StdioLauncher:
         environment = {DATA_DIR_ENV_VAR: member.data_dir, **python_path_variables(self._command)}
         child_stdin, stdin_fd = os.pipe()
         stdout_fd, child_stdout = os.pipe()
-        stdout, stdin = os.fdopen(stdout_fd, "rb", 0), os.fdopen(stdin_fd, "wb", 0)
+        stdout = os.fdopen(stdout_fd, "rb", 0)
+        stdin = os.fdopen(stdin_fd, "wb", 0)
         try:
             running = await member.start(
                 environment, argv=self._command, stdio=(child_stdin, child_stdout)
@@ -398,7 +400,8 @@ class StdinWriter:
 
     def flush_backlog(self) -> None:
         """Write all queued lines, and stop queueing."""
-        backlog, self._backlog = self._backlog or (), None
+        backlog = self._backlog or ()
+        self._backlog = None
         for line in backlog:
             self.write_now(line)
 
@@ -432,7 +435,8 @@ class InMemoryFabric(NetworkFabric):
     def __init__(
         self, rng: Random, log: Callable[[InFlightMessage, Nanos, Nanos, bool], None]
     ) -> None:
-        self._random, self._log = rng.random, log
+        self._random = rng.random
+        self._log = log
         self._link_faults = LinkFaults()
         # The latest scheduled arrival on each link with faults.
         self._last_arrival: dict[DirectedLink, Nanos] = {}

@@ -27,7 +27,9 @@ class StubConnection:
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, is_running: asyncio.Event
     ) -> None:
-        self._reader, self._writer, self._is_running = reader, writer, is_running
+        self._reader = reader
+        self._writer = writer
+        self._is_running = is_running
         self.peer: SocketAddress | None = writer.get_extra_info("peername")
         self.tls: TlsEndpoint | None = None
         self._optional_tls: SSLContext | None = None

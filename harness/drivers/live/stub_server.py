@@ -67,7 +67,8 @@ class StubServers:
     """
 
     def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
-        self._network, self._triggers = network, triggers
+        self._network = network
+        self._triggers = triggers
         self._stubs: dict[NodeId, SupportsStubCalls] = {}
         self._members: dict[NodeId, ClusterMember] = {}
         self._handshake_errors: dict[NodeId, str] = {}
@@ -83,7 +84,8 @@ class StubServers:
         self, on_observation: Callable[[Op], None], now: Callable[[], Nanos]
     ) -> None:
         """Pass each call to `on_observation`, beginning with those made during start-up."""
-        self._record, self._now = on_observation, now
+        self._record = on_observation
+        self._now = now
         for event in self._early_events:
             on_observation(event)
         self._early_events.clear()
@@ -167,7 +169,7 @@ class StubServers:
             has_tls = any(stub.port_tls.values())
             unmatched = [f"{call.method} {call.path}" for call in stub.calls if call.route is None]
             if unmatched:
-                listed = join_truncated([*dict.fromkeys(unmatched)], MAX_LISTED_REQUESTS)
+                listed = join_truncated(list(dict.fromkeys(unmatched)), MAX_LISTED_REQUESTS)
                 message = (
                     f"the stub {stub.name} responded with 404 to "
                     f"{pluralize(len(unmatched), 'request')} without a route: {listed}"
@@ -219,7 +221,8 @@ class StubServer:
 
     def __init__(self) -> None:
         self._listeners: list[asyncio.Server | socket.socket] = []
-        self.exited, self._is_running = asyncio.Event(), asyncio.Event()
+        self.exited = asyncio.Event()
+        self._is_running = asyncio.Event()
         self._is_running.set()
         self._exit_code = 0
         self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}

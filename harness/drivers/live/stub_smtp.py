@@ -45,7 +45,8 @@ class _SessionTransport(asyncio.Transport):
 
     def __init__(self, connection: StubConnection) -> None:
         super().__init__()
-        self._connection, self._is_closing = connection, False
+        self._connection = connection
+        self._is_closing = False
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         self._connection.write(bytes(data))

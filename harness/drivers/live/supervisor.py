@@ -137,7 +137,8 @@ class NodeSupervisor:
 
     async def reap(self, member: ClusterMember) -> int:
         """Mark a node as down, kill its remaining processes, and return its exit code."""
-        process, member.process = member.process, None
+        process = member.process
+        member.process = None
         member.paused = False
         self._roles.clear(member.name)
         assert process is not None

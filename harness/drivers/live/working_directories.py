@@ -27,7 +27,8 @@ from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts, call_s
 
 MAX_COPY_BYTES = 2 * 10**9
 _KERNEL_DIRECTORIES = ("/dev", "/proc", "/sys")
-_MS_REC_BIND, _MNT_DETACH = 0x1000 | 0x4000, 2
+_MS_REC_BIND = 0x1000 | 0x4000
+_MNT_DETACH = 2
 
 
 class _Storage(NamedTuple):
@@ -112,7 +113,8 @@ class WorkingDirectories:
 
     def _find_link_targets(self, paths: Collection[Path]) -> list[Path]:
         """Return the other directories that symbolic links in `paths` give access to."""
-        found, pending = list(paths), list(paths)
+        found = list(paths)
+        pending = list(paths)
         while pending:
             for link in _find_links(pending.pop(), self._is_excluded):
                 target = Path(os.path.realpath(link))

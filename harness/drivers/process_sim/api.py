@@ -52,7 +52,9 @@ class SimulatedProgram:
     def __init__(
         self, simulator: ProcessSimulator, launch: Callable[[], GuestProcess], log_path: Path
     ) -> None:
-        self._simulator, self._launch, self._log_path = simulator, launch, log_path
+        self._simulator = simulator
+        self._launch = launch
+        self._log_path = log_path
         self._process = launch()
         self.name, self.host = self._process.name, self._process.host.name
         self._saved_output: str | None = None  # Set when the simulation is closed.
@@ -113,7 +115,8 @@ class Simulation(FaultInjector):
         schedule_depth: int = 0,
     ) -> None:
         super().__init__()
-        self.seed, self._repro_command = seed, repro_command
+        self.seed = seed
+        self._repro_command = repro_command
         self.is_closed = False
         self._simulator = ProcessSimulator(seed, [], start_time=start_time, depth=schedule_depth)
         self._simulator.scheduler.start_rounds(0)
@@ -375,7 +378,8 @@ class Simulation(FaultInjector):
 def _build_call_command(function: Callable[..., object], args: Sequence[Any]) -> list[str]:
     """Build the command that calls `function(*args)` in a new interpreter."""
     __tracebackhide__ = True
-    file, name = sys.modules[function.__module__].__file__, getattr(function, "__qualname__", "")
+    file = sys.modules[function.__module__].__file__
+    name = getattr(function, "__qualname__", "")
     if not file or not name.isidentifier():
         raise UserError(
             f"cannot start {name or function}: define the function at module level, "

@@ -28,7 +28,8 @@ def pin_to_one_cpu() -> Iterator[None]:
     if sys.platform != "linux":  # The simulator then refuses to start.
         yield
         return
-    allowed, current = os.sched_getaffinity(0), LIBC.sched_getcpu()
+    allowed = os.sched_getaffinity(0)
+    current = LIBC.sched_getcpu()
     candidates = sorted(allowed, key=lambda cpu: cpu != current)
     with socket.socket(socket.AF_UNIX) as claim:
         cpu = next((cpu for cpu in candidates if _try_claim(claim, cpu)), candidates[0])

@@ -23,7 +23,8 @@ class DebugSession:
     def __init__(
         self, simulator: SimulatorCore, interrupt: Callable[[GuestProcess, str], None]
     ) -> None:
-        self._simulator, self._interrupt = simulator, interrupt
+        self._simulator = simulator
+        self._interrupt = interrupt
         self._descriptions: dict[int, str] = {}  # By simulated PID.
         self._origin: GuestProcess | None = None  # The process that the user first switched from.
         self._next: GuestProcess | None = None
@@ -71,7 +72,8 @@ class DebugSession:
             return True
         self._origin = process
         while self._next and self._next is not process:
-            target, self._next = self._next, None
+            target = self._next
+            self._next = None
             self._interrupt(target, "open")
         self._origin = None
         return self._next is None

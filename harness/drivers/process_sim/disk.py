@@ -67,7 +67,9 @@ class DurabilityTracker:
 
     def _snapshot_entries(self) -> None:
         """Record all current file and directory names as those that survive a power loss."""
-        previous, self._directories, self._entries = self._entries, [], {}
+        previous = self._entries
+        self._directories = []
+        self._entries = {}
         pending = [self._root]
         while pending:
             directory = pending.pop()
@@ -94,7 +96,8 @@ class DurabilityTracker:
         Returns:
             Counts of the lost data, keyed by what was counted.
         """
-        root, durable = Path(self._root), Path(f"{self._root}.left")
+        root = Path(self._root)
+        durable = Path(f"{self._root}.left")
         for directory in (self._root, *self._directories):
             (durable / os.path.relpath(directory, root)).mkdir(exist_ok=True)
             if os.path.exists(directory):  # PostgreSQL requires a private data directory.

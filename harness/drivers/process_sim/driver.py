@@ -67,7 +67,8 @@ from weaklink.harness.store.run_directory import CHOICES_FILE
 
 # A node is killed immediately (""), just after it sends data, or just before it changes or syncs a
 # file. A native server is killed just before it responds. These events arm the kill points.
-KILL_AFTER_SEND, KILL_BEFORE_WRITE = "doom sends", "doom"
+KILL_AFTER_SEND = "doom sends"
+KILL_BEFORE_WRITE = "doom"
 KILL_POINT_KINDS = ("", KILL_AFTER_SEND, KILL_BEFORE_WRITE, KILL_BEFORE_WRITE)
 KILL_POINT_RANGE = 8  # The kill happens at one of the next 8 points of the chosen kind.
 TRIGGER_PAUSE = 10 * US  # How long a node pauses at a trigger, so that a fault can hit there.
@@ -101,7 +102,8 @@ class ProcessSimDriver:
     supported_actions = ALL_ACTIONS
 
     def __init__(self, plan: Plan | None = None, plan_modules: Sequence[str] = ()) -> None:
-        self._plan, self._plan_modules = plan, plan_modules
+        self._plan = plan
+        self._plan_modules = plan_modules
 
     def drive(
         self,
@@ -111,7 +113,8 @@ class ProcessSimDriver:
     ) -> DriverResult:
         """Run the test in a new simulator. See `Driver.drive`."""
         with pin_to_one_cpu(), closing(_create_simulator(config)) as simulator:
-            view, run_dir = simulator.view, simulator.view.run_dir
+            view = simulator.view
+            run_dir = simulator.view.run_dir
             directory = Path(view.to_guest_path(str(run_dir)))
             run_spec = self._plan or config, directory, config.hook, config.properties
             session = _ControllerSession(
@@ -199,7 +202,8 @@ def _has_data(path: Path) -> bool:
 
 def _create_simulator(setup: DriverConfig) -> ProcessSimulator:
     """Create a simulator from the driver options, with clock drift applied to the nodes."""
-    options, nodes = setup.driver_options(ProcessSimOptions), all_node_ids(setup.system)
+    options = setup.driver_options(ProcessSimOptions)
+    nodes = all_node_ids(setup.system)
     simulator = ProcessSimulator(
         setup.seed,
         [*nodes, CLIENTS],
@@ -235,7 +239,9 @@ class _ControllerSession:
         run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None, Sequence[Property]],
         triggers: Sequence[str],
     ) -> None:
-        self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status
+        self._simulator = simulator
+        self._interpreter = interpreter
+        self._on_status = on_status
         self._run_spec = run_spec
         # The node and time of `--debug`. Cleared when the debugger has opened.
         self.pending_breakpoint = run_spec[0].debug if isinstance(run_spec[0], Plan) else None
@@ -327,10 +333,10 @@ class _ControllerSession:
             )
         return msgspec.structs.replace(
             self._result,
-            node_failures=[*map(self._with_real_log_path, self._result.node_failures)],
-            infrastructure_errors=[
-                *map(self._with_real_log_path, self._result.infrastructure_errors)
-            ],
+            node_failures=list(map(self._with_real_log_path, self._result.node_failures)),
+            infrastructure_errors=list(
+                map(self._with_real_log_path, self._result.infrastructure_errors)
+            ),
         )
 
     def close(self) -> None:
@@ -356,7 +362,8 @@ class _ControllerSession:
                 path.name for path in directory.glob(antithesis_assertions.ASSERTION_FILE_GLOB)
             }
             yield from (
-                f"{directory.name}/{entry}" for entry in sorted({*os.listdir(directory)} - expected)
+                f"{directory.name}/{entry}"
+                for entry in sorted(set(os.listdir(directory)) - expected)
             )
             home = self._simulator.home_directory(directory.name)
             leftovers = sorted(
@@ -384,10 +391,12 @@ class _ControllerSession:
 
     def _call_interpreter(self, data: bytes) -> bytes:
         """Execute an encoded `InterpreterCall`, and return the encoded commands that result."""
-        call, interpreter = decode_call(data), self._interpreter
+        call = decode_call(data)
+        interpreter = self._interpreter
         assert interpreter is not None
         if call.method == "start":
-            origin, plan = self._simulator.now - call.now, self._run_spec[0]
+            origin = self._simulator.now - call.now
+            plan = self._run_spec[0]
             self._simulator.scheduler.start_rounds(origin, getattr(plan, "time_limit", 0))
             if self.pending_breakpoint:
                 self._simulator.call_at(origin + self.pending_breakpoint[1], self._open_debugger)
@@ -432,7 +441,8 @@ class _ControllerSession:
         Returns:
             The simulated PID, or `("error", pickled_exception)`.
         """
-        task, view = ProcessSpec(**fields), self._simulator.view
+        task = ProcessSpec(**fields)
+        view = self._simulator.view
         node_dir = view.to_real_path(task.directory)
         if task.name in self._simulator.hosts:
             self._simulator.hosts[task.name].node_dir = node_dir
@@ -524,10 +534,8 @@ class _ControllerSession:
         Returns:
             None, or `("error", pickled_exception)` if disk faults are unavailable.
         """
-        host, data_dir = (
-            self._simulator.hosts[node],
-            Path(self._simulator.view.to_real_path(node_dir), "data"),
-        )
+        host = self._simulator.hosts[node]
+        data_dir = Path(self._simulator.view.to_real_path(node_dir), "data")
         if not self._simulator.shim_path:  # Syncs by C code would be missed, and their data lost.
             message = (
                 f"disk faults cannot be simulated on this machine: {self._simulator.shim_error}"
@@ -655,7 +663,8 @@ class _ControllerSession:
 
     def _report_interception(self, report: InterceptionReport) -> None:
         """Pass a report to the controller. A kill that follows at once is not postponed."""
-        simulator, event = self._simulator, ("interception report", pickle.dumps(report))
+        simulator = self._simulator
+        event = ("interception report", pickle.dumps(report))
         if isinstance(report, StepReached):
             self._paused_until[report.node] = simulator.now + TRIGGER_PAUSE
         simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])

@@ -14,8 +14,13 @@ from contextlib import suppress
 from weaklink.harness.drivers.live.hosts.libc import LIBC
 
 # From inotify(7).
-IN_MODIFY, IN_MOVE, IN_CREATE, IN_DELETE = 0x2, 0xC0, 0x100, 0x200
-IN_DELETE_SELF, IN_MOVE_SELF, IN_ISDIR = 0x400, 0x800, 0x4000_0000
+IN_MODIFY = 0x2
+IN_MOVE = 0xC0
+IN_CREATE = 0x100
+IN_DELETE = 0x200
+IN_DELETE_SELF = 0x400
+IN_MOVE_SELF = 0x800
+IN_ISDIR = 0x4000_0000
 WATCHED_EVENTS = IN_MODIFY | IN_MOVE | IN_CREATE | IN_DELETE | IN_DELETE_SELF | IN_MOVE_SELF
 EVENT_HEADER = struct.Struct("iIII")  # The watch, the mask, a cookie, and the length of the name.
 READ_SIZE = 1 << 16
@@ -74,7 +79,8 @@ class FileSizeTracker:
         """Yield `(watch, mask, file name)` for each pending event."""
         with suppress(BlockingIOError):
             while self._fd >= 0:
-                data, offset = os.read(self._fd, READ_SIZE), 0
+                data = os.read(self._fd, READ_SIZE)
+                offset = 0
                 while offset < len(data):
                     watch, mask, _, length = EVENT_HEADER.unpack_from(data, offset)
                     offset += EVENT_HEADER.size + length

@@ -41,7 +41,8 @@ from weaklink.harness.drivers.process_sim.overlay_main import STABLE_ROOT
 GUEST_DIR = Path(__file__).with_name("guest")
 SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"
 MAX_FORK_SERVERS = 12
-RESPONSE_TIMEOUT_S, EXIT_TIMEOUT_S = 60.0, 2.0
+RESPONSE_TIMEOUT_S = 60.0
+EXIT_TIMEOUT_S = 2.0
 INT32 = struct.Struct("i")
 # The environment variables that affect how an interpreter is found and initialized. A fork server
 # receives no others.
@@ -179,7 +180,8 @@ class ForkedProcess:
     """A child of a fork server, with the subset of `subprocess.Popen` that the simulator uses."""
 
     def __init__(self, server: ForkServer, pid: int) -> None:
-        self._server, self.pid = server, pid
+        self._server = server
+        self.pid = pid
         self._returncode: int | None = None
 
     def poll(self) -> int | None:
@@ -296,7 +298,8 @@ def _get_server(key: ForkServerKey) -> ForkServer:
 def _parse_python_command(command: Sequence[str], path: str, cwd: str) -> PythonCommand | None:
     """Parse a command that runs Python, directly or through a shebang. Return None for others."""
     program = os.path.join(cwd, command[0]) if "/" in command[0] else command[0]
-    program, args = shutil.which(program, path=path) or "", list(command[1:])
+    program = shutil.which(program, path=path) or ""
+    args = list(command[1:])
     if not program:
         return None
     if not PYTHON_NAME_PATTERN.fullmatch(os.path.basename(program)):
@@ -351,14 +354,14 @@ def _preloadable_imports(
     if python.mode == "-m":
         local_files = _find_local_module_files(python.target, search_path)
         statements = (
-            [*_imports_in_files(local_files, search_path, seen)]
+            list(_imports_in_files(local_files, search_path, seen))
             if local_files
             else [f"before_main({python.target!r})"]
         )
     elif python.mode == "-c":
-        statements = [*_imports_in_source(python.target.encode(), search_path, seen)]
+        statements = list(_imports_in_source(python.target.encode(), search_path, seen))
     else:
-        statements = [*_imports_in_files([Path(script)], search_path, seen)]
+        statements = list(_imports_in_files([Path(script)], search_path, seen))
     for name in filter(None, map(parse_module_name, python.argv[1:])):
         statements += _imports_in_files(
             _find_local_module_files(name, search_path), search_path, seen
@@ -374,7 +377,7 @@ def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path
         files = [
             file for prefix in prefixes for file in (prefix / "__init__.py", Path(f"{prefix}.py"))
         ]
-        if existing := [*filter(os.path.isfile, files)]:
+        if existing := list(filter(os.path.isfile, files)):
             return existing
     return []
 

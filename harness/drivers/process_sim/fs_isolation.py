@@ -54,7 +54,8 @@ class FileSystemView:
         workspace = workspace.resolve()
         mount_point = workspace / os.path.basename(STABLE_RUN_DIR)
         self.run_dir = (run_dir or mount_point).resolve()
-        self._layers_dir, self._namespaces = workspace / "apart", workspace / "ns"
+        self._layers_dir = workspace / "apart"
+        self._namespaces = workspace / "ns"
         for directory in (self._layers_dir, mount_point, self.run_dir):
             directory.mkdir(parents=True, exist_ok=True)
         self._overlaid = _directories_to_overlay() if isolates_writes else []
@@ -81,7 +82,8 @@ class FileSystemView:
         )
         self._failed_overlays = [path for path in problems if path.is_absolute()]
         self._protected: list[str] = []
-        self.limitation, self.has_compiled = "", False
+        self.limitation = ""
+        self.has_compiled = False
         for needed in required:
             reasons = [text for path, text in problems.items() if needed.is_relative_to(path)]
             if reasons or not any(map(needed.is_relative_to, self._overlaid)):
@@ -131,7 +133,8 @@ class FileSystemView:
         if not self._namespaces.is_symlink():
             return None
         paths = [f"{self._namespaces}/{name}" for name in ("user", "ipc", "mnt")]
-        work_dir, setns = os.path.abspath(cwd), LIBC.setns
+        work_dir = os.path.abspath(cwd)
+        setns = LIBC.setns
 
         def enter() -> None:
             for path in paths:

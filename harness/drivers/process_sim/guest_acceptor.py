@@ -85,7 +85,8 @@ class GuestAcceptor:
             True if the process has been handled. False if it has not started an interpreter yet, so
                 the caller must keep waiting.
         """
-        simulator, arrivals = self._simulator, self._arrivals.get(process.sim_pid, [])
+        simulator = self._simulator
+        arrivals = self._arrivals.get(process.sim_pid, [])
         if process.is_connected and not process.has_connected:  # A native server.
             simulator.call_at(simulator.now, self._send_settings, process)
             return True
@@ -93,7 +94,7 @@ class GuestAcceptor:
             arrivals or process.has_exited or process.is_connected or simulator.jobs_of(process)
         ):
             return False
-        pids = [*map(peer_pid, arrivals)]
+        pids = list(map(peer_pid, arrivals))
         if pids != [process.launcher_pid] or procfs_waits.has_children(process.launcher_pid):
             self._wait_for_script(process)
         # In the order of their start, except that the launcher, which has called exec, is last.
@@ -158,7 +159,8 @@ class GuestAcceptor:
 
     def _send_settings(self, process: GuestProcess) -> None:
         """Send a newly connected process its settings, such as its host name, clock and seed."""
-        simulator, host = self._simulator, process.host
+        simulator = self._simulator
+        host = process.host
         native_log = process.view.to_guest_path(
             f"{self._workspace.path}/{host.name}{NATIVE_LOG_SUFFIX}"
         )
@@ -183,7 +185,8 @@ class GuestAcceptor:
             "is_held": simulator.scheduler.delays_actors,
         }
         process.needs_settings = False
-        early_events, process.deferred_events = process.deferred_events, []
+        early_events = process.deferred_events
+        process.deferred_events = []
         simulator.deliver(process, [settings])  # type: ignore[list-item]
         if early_events:
             simulator.deliver(process, early_events)

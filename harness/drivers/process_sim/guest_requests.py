@@ -101,8 +101,9 @@ class GuestRequests:
                 node=process.name,
                 program=program,
             )
-        location, imported = process.sigsys_location(), self._native_libraries.get(process.name, {})
-        suspects = [name for name in imported if f"/{name}/" in location] or [*imported]
+        location = process.sigsys_location()
+        imported = self._native_libraries.get(process.name, {})
+        suspects = [name for name in imported if f"/{name}/" in location] or list(imported)
         alternatives = " or ".join(filter(None, map(imported.get, suspects)))
         libraries = f" of {' or '.join(suspects)}" if suspects else ""
         raise InfrastructureError(

@@ -40,7 +40,8 @@ from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 PRIVATE_HOME_VAR = "WEAKLINK_HOME"
 TURN_TIMEOUT_S = 60.0  # The limit on one turn, in real time.
 # A turn is inspected at this interval. It is aborted if successive checks find it blocked.
-STALL_CHECK_INTERVAL_S, MAX_BLOCKED_CHECKS = 1.0, 3
+STALL_CHECK_INTERVAL_S = 1.0
+MAX_BLOCKED_CHECKS = 3
 READ_SIZE = 1 << 16
 EXIT_TIMEOUT_S = 5.0  # For a process that has announced its exit.
 
@@ -73,8 +74,10 @@ class VirtualHost:
     """
 
     def __init__(self, name: str, address: str) -> None:
-        self.name, self.address = name, address
-        self.is_up, self.is_paused = True, False
+        self.name = name
+        self.address = address
+        self.is_up = True
+        self.is_paused = False
         self.start_time: Nanos = DEFAULT_START_TIME
         self.clock_rate = SECOND
         self.node_dir = ""
@@ -103,7 +106,9 @@ class BoundPort:
     """
 
     def __init__(self, holder: int, reuse_addr: bool, reuse_port: bool) -> None:
-        self.holders, self.reuse_addr, self.reuse_port = [holder], reuse_addr, reuse_port
+        self.holders = [holder]
+        self.reuse_addr = reuse_addr
+        self.reuse_port = reuse_port
         self.backlog: int | None = None
         self.accept_queue: deque[Any] = deque()
 
@@ -151,7 +156,10 @@ class GuestProcess:
     reaper: ReaperProcess
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
-        self.sim_pid, self.host, self.parent_pid, self.name = sim_pid, host, parent_pid, name
+        self.sim_pid = sim_pid
+        self.host = host
+        self.parent_pid = parent_pid
+        self.name = name
         self.popen: subprocess.Popen[bytes] | ForkedProcess | None = None
         self.timer_generation = 0
         self.has_connected = False
@@ -199,7 +207,8 @@ class GuestProcess:
             "OPENBLAS_NUM_THREADS": "1",  # NumPy's threads would bypass the scheduler.
             "EVENTLET_NO_GREENDNS": "yes",  # Its resolver would ask the real name server.
         }
-        self._log_path, environment = log_path or os.devnull, {**environment, **overrides}
+        self._log_path = log_path or os.devnull
+        environment = {**environment, **overrides}
         with (
             open(self._log_path, "ab") as output,
             self.reaper.watch_until_exec(self.view.make_preexec_fn(cwd)) as preexec_fn,
@@ -264,8 +273,11 @@ class GuestProcess:
     def attach(self, connection: socket.socket) -> None:
         """Take over the socket of a Python interpreter that has connected as this process."""
         self.generation += self.has_connected
-        self._connection, self.has_connected, self._recv_buffer = connection, True, bytearray()
-        self.needs_settings, self._first_request_at = True, None
+        self._connection = connection
+        self.has_connected = True
+        self._recv_buffer = bytearray()
+        self.needs_settings = True
+        self._first_request_at = None
         # A Python-level timeout would cost an extra system call per read.
         timeout = struct.pack("ll", int(STALL_CHECK_INTERVAL_S), 0)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, timeout)
@@ -314,7 +326,8 @@ class GuestProcess:
         raise InfrastructureError.
         """
         assert self._connection is not None
-        waited_s, blocked_checks = 0.0, 0
+        waited_s = 0.0
+        blocked_checks = 0
         while True:
             try:
                 return self._connection.recv(READ_SIZE)
@@ -360,7 +373,8 @@ class GuestProcess:
         os.close(self._guest_pidfd)
         if self._connection is not None:  # A native server has none.
             self._connection.close()
-        self._guest_pidfd, self._connection = -1, None
+        self._guest_pidfd = -1
+        self._connection = None
 
     def stop_interpreter(self, *, is_exiting: bool = False) -> None:
         """Kill this process's Python interpreter, and close the connection to it.

@@ -137,7 +137,8 @@ def _create(
     with tempfile.TemporaryDirectory(dir=workspace) as directory:
         os.mkdir(f"{directory}/data")
         header = ServerPage(directory).header
-        header.wall_offset, header.skips_turns = start_time, True
+        header.wall_offset = start_time
+        header.skips_turns = True
         try:
             process, inputs = run_traced(
                 command,
@@ -155,14 +156,15 @@ def _create(
             return None
         if process.returncode:
             return None
-        return _CacheEntry(inputs, [*_read_files(Path(directory, "data"))])
+        return _CacheEntry(inputs, list(_read_files(Path(directory, "data"))))
 
 
 def _read_files(root: Path) -> Iterator[_DataFile]:
     """Yield everything below `root`, with each directory before its contents."""
     for path in sorted(root.rglob("*")):
         contents = b"" if path.is_dir() else path.read_bytes()
-        name, mode = str(path.relative_to(root)), path.stat().st_mode
+        name = str(path.relative_to(root))
+        mode = path.stat().st_mode
         yield _DataFile(name, mode, len(contents), memoryview(contents.rstrip(b"\0")))
 
 

@@ -26,7 +26,10 @@ class InterceptedEndpoints:
         random: Callable[[], float],
         send_copy: Callable[[TcpEndpoint, RequestCopy], Callable[[], None]],
     ) -> None:
-        self._client, self._simulator, self._tcp, self.random = client, simulator, tcp, random
+        self._client = client
+        self._simulator = simulator
+        self._tcp = tcp
+        self.random = random
         self._send_copy = send_copy
         self.interceptor = Interceptor((client.host.name, client.peer.host.name), tracker, self)
         self._absorbed = {client: 0, client.peer: 0}  # Bytes that were sent, but not forwarded.
@@ -47,7 +50,8 @@ class InterceptedEndpoints:
             self._tcp.send_to(sender, ("taken", sender.endpoint_id, credit))
 
     def forward(self, output: Forwarding) -> None:
-        client, send_to = self._client, self._tcp.send_to
+        client = self._client
+        send_to = self._tcp.send_to
         for receiver, data, is_eof in (
             (client.peer, output.to_server, output.eof_to_server),
             (client, output.to_client, output.eof_to_client),

@@ -63,7 +63,9 @@ BACKLOG = 128  # Connections are accepted immediately, so this is rarely reached
 # The shim does not announce every sleep, and input may wake no thread. The real time to wait for
 # an announcement is therefore limited. After one, the limit starts low and grows, because the
 # thread may not have reached its sleep yet, and will not announce it again.
-MIN_CHECK_DELAY, MAX_CHECK_DELAY, CHECK_DELAY_FACTOR = 20 * US, 4 * MS, 8
+MIN_CHECK_DELAY = 20 * US
+MAX_CHECK_DELAY = 4 * MS
+CHECK_DELAY_FACTOR = 8
 
 # A PID namespace makes the PIDs that clients see deterministic. The user is not root, because
 # PostgreSQL refuses to run as root.
@@ -188,7 +190,9 @@ class NativeServer(GuestProcess):
         clock = Path(self.host.node_dir) / clocks_and_timers.CLOCK_CONTROL_FILE
         has_clock = self.host.node_dir and clock.exists()
         self._clock_control = map_slots(clock, faketime.SLOT_COUNT) if has_clock else None
-        self._command, self._cwd, self._log_path = command, cwd, log_path
+        self._command = command
+        self._cwd = cwd
+        self._log_path = log_path
         self._environment = {
             **environment,
             **({"HOME": environment["TMPDIR"]} if PRIVATE_HOME_VAR in environment else {}),
@@ -219,7 +223,8 @@ class NativeServer(GuestProcess):
         Raises:
             EOFError: If there is no result, because the server has exited.
         """
-        frame, self._next_frame = self._next_frame, None
+        frame = self._next_frame
+        self._next_frame = None
         if frame is None:
             raise EOFError
         if frame[0] != "ask":
@@ -276,7 +281,8 @@ class NativeServer(GuestProcess):
         if header.has_options:
             header.has_options = 0
             self._announce_options()
-        messages, self._outbox = self._outbox, []
+        messages = self._outbox
+        self._outbox = []
         yield "wait", self._wakeups[0].at if self._wakeups else None, messages
 
     def _announce_listeners(self) -> None:
@@ -436,7 +442,8 @@ class NativeServer(GuestProcess):
                 self.scheduler.choose(f"pause {self.name}", len(SUSPEND_DURATIONS))
                 % len(SUSPEND_DURATIONS)
             ]
-            self._page.header.steps, self._page.header.suspend_ns = steps, suspend_ns
+            self._page.header.steps = steps
+            self._page.header.suspend_ns = suspend_ns
             self._next_suspend_at = None
 
     def _wake(self, wakeup: Wakeup) -> None:
@@ -475,7 +482,8 @@ class NativeServer(GuestProcess):
             InfrastructureError: If that takes longer than `TURN_TIMEOUT_S`.
         """
         assert self.popen is not None and self._check_delay is not None
-        deadline, delay = time.monotonic() + TURN_TIMEOUT_S, self._check_delay
+        deadline = time.monotonic() + TURN_TIMEOUT_S
+        delay = self._check_delay
         while True:
             if delay:
                 self._page.wait_for_sleep(self._known_sleeps, delay)
@@ -489,7 +497,8 @@ class NativeServer(GuestProcess):
                     node=self.name,
                 )
             if sleeps != self._known_sleeps or not delay:
-                delay, self._known_sleeps = MIN_CHECK_DELAY, sleeps
+                delay = MIN_CHECK_DELAY
+                self._known_sleeps = sleeps
             else:
                 delay = min(CHECK_DELAY_FACTOR * delay, MAX_CHECK_DELAY)
         self._check_delay, self._known_sleeps = None, self._page.header.sleeps

@@ -43,12 +43,14 @@ LOOPBACK = "127.0.0.1"
 # The minimum latency and the maximum jitter between processes on one host.
 LOOPBACK_LATENCY = (20 * US, 40 * US)
 # Linux's defaults. Since 6.5, it makes a few more attempts in the first seconds.
-FIRST_SYN_RETRY_DELAY, CONNECT_TIMEOUT = SECOND, 127 * SECOND
+FIRST_SYN_RETRY_DELAY = SECOND
+CONNECT_TIMEOUT = 127 * SECOND
 TIME_WAIT = 60 * SECOND  # How long a port stays reserved after the server closes first.
 WINDOW_UPDATE_BYTES = 1 << 16  # The sender is notified after this many bytes have been read.
 EPHEMERAL_PORTS = range(32768, 61000)
 FIRST_ALIAS_PORT = EPHEMERAL_PORTS.stop
-STREAM, DATAGRAM = "stream", "datagram"
+STREAM = "stream"
+DATAGRAM = "datagram"
 SIMULATOR_PID = -1  # Holds the connections on which requests are repeated.
 
 
@@ -59,8 +61,10 @@ class SocketNetwork(LinkFaults):
         self, simulator: SimulatorCore, scheduler: SeededScheduler, latency: Nanos, jitter: Nanos
     ) -> None:
         super().__init__()
-        self._simulator, self._scheduler = simulator, scheduler
-        self._latency, self._jitter = latency, jitter
+        self._simulator = simulator
+        self._scheduler = scheduler
+        self._latency = latency
+        self._jitter = jitter
         self._endpoints: dict[int, TcpEndpoint] = {}
         # By port: the host that 127.0.0.1 leads to if the sender has not bound that port itself.
         self.loopback_routes: dict[Any, VirtualHost] = {}
@@ -119,7 +123,8 @@ class SocketNetwork(LinkFaults):
 
     def choose_transit(self, receiver: TcpEndpoint) -> tuple[Nanos, bool]:
         """Choose the delay of a segment to `receiver`, and whether random loss affects it."""
-        source, target = receiver.peer.host, receiver.host
+        source = receiver.peer.host
+        target = receiver.host
         delay = self._base_delay(source, target, receiver.endpoint_id)
         faults = [
             fault
@@ -182,7 +187,7 @@ class SocketNetwork(LinkFaults):
     def mask_ciphertext(self, events: Sequence[Any]) -> list[Any]:
         """Replace the data that an interceptor has encrypted, with unseeded keys, by its length."""
         if not self._reencrypted:
-            return [*events]
+            return list(events)
         return [
             (*it[:2], len(it[2])) if it[0] == "data" and it[1] in self._reencrypted else it
             for it in events
@@ -316,16 +321,16 @@ class SocketNetwork(LinkFaults):
 
         `endpoint_id` identifies the client's end of the new connection.
         """
-        address, port = target[0], self._port_number(target[1])
-        is_alias, port = port in self._aliased_ports, self._aliased_ports.get(port, port)
+        address = target[0]
+        port = self._port_number(target[1])
+        is_alias = port in self._aliased_ports
+        port = self._aliased_ports.get(port, port)
         host = self._resolve_host(process.host, STREAM, address, port)
         target_host = host or VirtualHost(address, address)
         if host is None:
             target_host.is_up = False
-        client, server = (
-            TcpEndpoint(endpoint_id, process.host, tuple(local)),
-            TcpEndpoint(endpoint_id ^ 1, target_host, (address, port)),
-        )
+        client = TcpEndpoint(endpoint_id, process.host, tuple(local))
+        server = TcpEndpoint(endpoint_id ^ 1, target_host, (address, port))
         self._open_connection(client, server, process.sim_pid)
         is_exempt = target_host is process.host or (process.host.name == CLIENTS and not is_alias)
         if self.steps is not None and not is_exempt:
@@ -335,7 +340,8 @@ class SocketNetwork(LinkFaults):
         client.peer, server.peer = server, client
         client.is_client = True
         client.holders.add(holder)
-        self._endpoints[client.endpoint_id], self._endpoints[server.endpoint_id] = client, server
+        self._endpoints[client.endpoint_id] = client
+        self._endpoints[server.endpoint_id] = server
         delay, is_lost = self.choose_transit(server)
         self._simulator.call_at(self._simulator.now + delay, self._on_syn, client, 0, is_lost)
 
@@ -352,7 +358,9 @@ class SocketNetwork(LinkFaults):
         """
         if not endpoint.holders:
             return
-        source, target, port = endpoint.host, endpoint.peer.host, endpoint.peer.address[1]
+        source = endpoint.host
+        target = endpoint.peer.host
+        port = endpoint.peer.address[1]
         bound = target.ports.get((STREAM, port))
         is_full = (
             bound is not None
@@ -371,7 +379,8 @@ class SocketNetwork(LinkFaults):
             return
         if target is not source:
             self.connected_hosts.add(source.name)
-        endpoint.peer.awaits_accept, endpoint.peer.listener = True, bound
+        endpoint.peer.awaits_accept = True
+        endpoint.peer.listener = bound
         bound.accept_queue.append(endpoint.peer)
         self.tcp.establish(endpoint)
         if steps:
@@ -481,7 +490,8 @@ class SocketNetwork(LinkFaults):
     def _send_datagram(self, process: GuestProcess, port: int, target: Any, data: bytes) -> None:
         """Send a UDP datagram from the local `port` to `target`, an `(IP, port)` pair."""
         address, target_port = target
-        sender, hosts = process.host, [*self._simulator.hosts.values()]
+        sender = process.host
+        hosts = list(self._simulator.hosts.values())
         if address != "<broadcast>" and not address.endswith(".255"):
             hosts = [
                 host for host in [self._resolve_host(sender, DATAGRAM, *target)] if host is not None
@@ -514,7 +524,8 @@ class SocketNetwork(LinkFaults):
             return
         bound = host.ports.get((DATAGRAM, event[1]))
         if bound is None:  # Report "port unreachable" to the sender.
-            host, event = source, ("unheard", event[2][1], event[1])
+            host = source
+            event = ("unheard", event[2][1], event[1])
             bound = host.ports.get((DATAGRAM, event[1]))
         for sim_pid in sorted(set(bound.holders if bound else ())):
             if process := self._simulator.processes.get(sim_pid):

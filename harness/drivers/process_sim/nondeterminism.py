@@ -45,7 +45,8 @@ _RANDOM_INSTRUCTION = rb"\x0f\xc7(?:[\xf0-\xff]%s{0,3}%s|[\xf0-\xf7](?:%s|\xc3))
     _READS_CARRY,
     _MOV,
 )
-_ELF_X86_64, _EXECUTABLE_SECTION = 62, 0x4
+_ELF_X86_64 = 62
+_EXECUTABLE_SECTION = 0x4
 _ELF_HEADER = struct.Struct("<18xH20xQ10xHH")  # Machine; offset, size and count of section headers.
 _SECTION_HEADER = struct.Struct("<8xQ8xQQ")  # Flags, offset and size.
 

@@ -18,9 +18,12 @@ import os
 import stat
 import sys
 
-CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC = (0x00020000, 0x10000000, 0x08000000)
+CLONE_NEWNS = 0x00020000
+CLONE_NEWUSER = 0x10000000
+CLONE_NEWIPC = 0x08000000
 # MS_BIND or MS_PRIVATE, with MS_REC.
-RECURSIVE_BIND, RECURSIVE_PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000
+RECURSIVE_BIND = 0x1000 | 0x4000
+RECURSIVE_PRIVATE = 0x40000 | 0x4000
 MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # The same on all architectures.
 KERNEL_DIRECTORIES = ("proc", "sys", "dev")
 OTHER_MOUNTS = "*"  # Reported instead of a directory if another mount stays writable.
@@ -33,7 +36,7 @@ def main() -> None:
     """Mount the overlay file systems, print any problems, and wait until stdin is closed."""
     store, *args = sys.argv[1:]
     kept, needed, covered = (
-        [*filter(None, part.split("\0"))] for part in "\0".join([*args, ""]).split("\0--")
+        list(filter(None, part.split("\0"))) for part in "\0".join([*args, ""]).split("\0--")
     )
     try:
         _mount_overlays(store, kept, needed, covered, ",userxattr" if _unshare_namespaces() else "")
@@ -72,7 +75,9 @@ def _unescape_path(field: str) -> str:
 
 def _unshare_namespaces() -> bool:
     """Enter private mount and IPC namespaces. Return whether that required a user namespace."""
-    uid, gid, has_user_namespace = os.geteuid(), os.getegid(), False
+    uid = os.geteuid()
+    gid = os.getegid()
+    has_user_namespace = False
     try:
         _call_libc("unshare", CLONE_NEWNS | CLONE_NEWIPC)
     except OSError:
@@ -106,7 +111,8 @@ def _mount_overlays(
         path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (store, *kept, *covered)
     }
     for i, directory in enumerate(covered):
-        upper, work = f"{fd_paths[store]}/{i}", f"{fd_paths[store]}/{i}.work"
+        upper = f"{fd_paths[store]}/{i}"
+        work = f"{fd_paths[store]}/{i}.work"
         os.mkdir(work)
         os.mkdir(upper)
         os.chmod(upper, os.stat(directory).st_mode)

@@ -70,7 +70,8 @@ class PathState(Struct, frozen=True, array_like=True):
         """Return the current state of `path`."""
         target = os.readlink(path) if os.path.islink(path) else b""
         try:
-            info, contents = os.stat(path), None
+            info = os.stat(path)
+            contents = None
             # The timestamps of a directory such as /tmp change with entries that were not read.
             fields: tuple[int, ...] = info.st_mode, info.st_uid, info.st_gid
             if stat.S_ISREG(info.st_mode):
@@ -79,7 +80,8 @@ class PathState(Struct, frozen=True, array_like=True):
             elif stat.S_ISDIR(info.st_mode) and with_digest:
                 contents = b"/".join(sorted(os.listdir(path)))
         except OSError as error:
-            fields, contents = (error.errno or 0,), None
+            fields = (error.errno or 0,)
+            contents = None
         digest = b"" if contents is None else hashlib.sha256(contents).digest()
         return cls(path, b"%r %s" % (fields, target), digest)
 
@@ -146,7 +148,7 @@ class _PathTracer:
                 self._answer(fds[0])
         finally:
             os.close(fds[0])
-        return [*self._states.values()] if self._is_complete else None
+        return list(self._states.values()) if self._is_complete else None
 
     def _answer(self, notify_fd: int) -> None:
         """Record one pending system call, and let it continue."""

@@ -11,7 +11,9 @@ from typing import NamedTuple
 FUTEX_PRIVATE_FLAG = 128
 SHARED_FUTEX = "a process-shared mutex, semaphore or barrier"
 PRIVATE_FUTEX = "a lock or condition that none of its threads can release"
-FILE_LOCK, SYSTEM_V_SEMAPHORE, CHILD = "a file lock", "a System V semaphore", "a child process"
+FILE_LOCK = "a file lock"
+SYSTEM_V_SEMAPHORE = "a System V semaphore"
+CHILD = "a child process"
 # By machine and system call number: what a thread that sleeps in the call waits for.
 _WAITS_BY_MACHINE = {
     "x86_64": {

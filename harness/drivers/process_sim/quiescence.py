@@ -29,7 +29,8 @@ class _ServerThread:
     """
 
     def __init__(self, pid: int, thread_id: int, counts_file: str) -> None:
-        self.pid, self.thread_id = pid, thread_id
+        self.pid = pid
+        self.thread_id = thread_id
         self.idle_count: bytes | None = None
         self.is_zombie = False
         with ExitStack() as stack:
@@ -39,8 +40,10 @@ class _ServerThread:
                 stack.callback(os.close, fd)
                 return fd
 
-            self.count_fd, self.wchan_fd = open_file(counts_file), open_file("wchan")
-            self.stat_fd, self.children_fd = open_file("stat"), open_file("children")
+            self.count_fd = open_file(counts_file)
+            self.wchan_fd = open_file("wchan")
+            self.stat_fd = open_file("stat")
+            self.children_fd = open_file("children")
             self.close = stack.pop_all().close
 
     def is_awake(self) -> bool:
@@ -99,7 +102,7 @@ class QuiescenceDetector:
         counts = self._read_switch_counts()
         while True:
             others = []
-            for thread, count in zip([*self._threads.values()], counts, strict=True):
+            for thread, count in zip(list(self._threads.values()), counts, strict=True):
                 if count == thread.idle_count:
                     others.append(thread)
                 elif not self._inspect(thread):
@@ -107,7 +110,8 @@ class QuiescenceDetector:
             # A thread that has been woken, but has not run yet, has an unchanged count.
             if awake := next(filter(_ServerThread.is_awake, others), None):
                 return awake
-            before, counts = counts, self._read_switch_counts()
+            before = counts
+            counts = self._read_switch_counts()
             if counts == before:
                 break
         for thread, count in zip(self._threads.values(), counts, strict=True):
@@ -156,9 +160,10 @@ class QuiescenceDetector:
 
     def _forget_exited_threads(self) -> None:
         """Stop monitoring the threads that no longer exist."""
-        self._last_awake, self._has_changed = None, True
+        self._last_awake = None
+        self._has_changed = True
         self._reinspect_all()
-        for thread in [*self._threads.values()]:
+        for thread in list(self._threads.values()):
             if not thread.exists():
                 self._threads.pop(thread.thread_id).close()
                 self._namespace_pids.pop(thread.thread_id, None)

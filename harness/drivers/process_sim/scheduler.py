@@ -62,7 +62,9 @@ class SeededScheduler:
             if replayed is None
             else any(HOLD_LABEL in name.split() for name in replayed)
         )
-        self._now, self._depth, self._replayed = now, depth, replayed
+        self._now = now
+        self._depth = depth
+        self._replayed = replayed
         self._rng = random_stream(seed, "schedule")
         self._origin: Nanos | None = None
         self._end: float = 0
@@ -86,7 +88,8 @@ class SeededScheduler:
         The scheduler stops delaying threads and connections `duration` nanoseconds after `origin`,
         so that the system under test can recover.
         """
-        self._origin, self._end = origin, origin + duration
+        self._origin = origin
+        self._end = origin + duration
 
     def choose(self, label: str, bound: int) -> int:
         """Return and record a random integer in [0, bound) for a scheduling decision.
@@ -205,11 +208,9 @@ class SeededScheduler:
             max(self._round_maxima[1], self._steps),
         )
         self._searched_rounds += bool(self._steps) and maxima == self._round_maxima
-        self._round, self._round_maxima, self._steps, self._change_points = (
-            current_round,
-            maxima,
-            0,
-            [],
-        )
+        self._round = current_round
+        self._round_maxima = maxima
+        self._steps = 0
+        self._change_points = []
         self._choice_counts.clear()
         self._actor_delays.clear()

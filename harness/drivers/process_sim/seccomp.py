@@ -27,12 +27,17 @@ SIGSYS_EXIT_CODE = -signal.SIGSYS
 # The protocol number that marks a Unix socket as allowed. Guests use it to reach the simulator.
 ALLOWED_PROTOCOL = 1
 # Arguments of personality(2).
-ADDR_NO_RANDOMIZE, QUERY_PERSONALITY = (0x0040000, 0xFFFFFFFF)
+ADDR_NO_RANDOMIZE = 0x0040000
+QUERY_PERSONALITY = 0xFFFFFFFF
 
 # By machine: the audit architecture, and the system call numbers of seccomp(2) and socket(2).
 _SYSCALLS_BY_MACHINE = {"x86_64": (0xC000003E, 317, 41), "aarch64": (0xC00000B7, 277, 198)}
-_PR_SET_NO_NEW_PRIVS, _SET_MODE_FILTER, _FLAG_SPEC_ALLOW = 38, 1, 4
-_LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
+_PR_SET_NO_NEW_PRIVS = 38
+_SET_MODE_FILTER = 1
+_FLAG_SPEC_ALLOW = 4
+_LOAD = 0x20
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
 _ALLOW, _TRAP, _DENY = 0x7FFF0000, 0x00030000, 0x00050000 | 13  # EACCES
 
 

@@ -196,7 +196,8 @@ class ProcessSimulator:
         """Resume a host, and deliver the input that arrived while it was paused."""
         host.is_paused = False
         for process in self.processes_on(host):
-            events, process.deferred_events = process.deferred_events, []
+            events = process.deferred_events
+            process.deferred_events = []
             self.deliver(process, events or [("look",)])
 
     def processes_on(self, host: VirtualHost) -> list[GuestProcess]:
@@ -365,7 +366,8 @@ class ProcessSimulator:
         """Create and register the handle of a process with a new simulated PID. Start nothing."""
         self._process_count += 1
         process = process_class(self._process_count, host, parent_pid, name)
-        process.scheduler, process.view = self.scheduler, self.view
+        process.scheduler = self.scheduler
+        process.view = self.view
         process.reaper = self._reaper
         self.processes[process.sim_pid] = process
         return process

@@ -81,7 +81,9 @@ class TcpEndpoint:
     peer: TcpEndpoint
 
     def __init__(self, endpoint_id: int, host: VirtualHost, address: tuple[str, Any]) -> None:
-        self.endpoint_id, self.host, self.address = endpoint_id, host, address
+        self.endpoint_id = endpoint_id
+        self.host = host
+        self.address = address
         self.holders: set[int] = set()
         self.options = dict(DEFAULT_OPTIONS)
         self.is_established = False  # From the handshake until a reset or a timeout.
@@ -125,13 +127,16 @@ class TcpTransport:
     def __init__(
         self, simulator: SimulatorCore, scheduler: SeededScheduler, links: TcpLinks
     ) -> None:
-        self._simulator, self._scheduler, self._links = simulator, scheduler, links
+        self._simulator = simulator
+        self._scheduler = scheduler
+        self._links = links
         self.segment_count = 0
 
     def establish(self, client: TcpEndpoint) -> None:
         """Complete the handshake of `client`'s connection."""
         for endpoint in (client, client.peer):
-            endpoint.is_established, endpoint.last_acked = True, self._simulator.now
+            endpoint.is_established = True
+            endpoint.last_acked = self._simulator.now
         self._restart_keepalive(client)
         self.send_to(client, ("open", client.endpoint_id))
 
@@ -160,7 +165,8 @@ class TcpTransport:
         """Lose all further packets of a connection, which has carried data until now."""
         if not client.is_silenced:
             for endpoint in (client, client.peer):
-                endpoint.is_silenced, endpoint.last_acked = True, self._simulator.now
+                endpoint.is_silenced = True
+                endpoint.last_acked = self._simulator.now
 
     def inject_reset(self, endpoint: TcpEndpoint) -> None:
         """Reset one end after the segments in flight to it, as a firewall next to it would."""
@@ -183,7 +189,8 @@ class TcpTransport:
         """Pass the received events to the processes that hold an accepted endpoint."""
         if endpoint.awaits_accept or not endpoint.received:
             return
-        events, endpoint.received = endpoint.received, []
+        events = endpoint.received
+        endpoint.received = []
         if endpoint.on_event:
             for event in events:
                 endpoint.on_event(event)
@@ -204,7 +211,8 @@ class TcpTransport:
             or self._scheduler.choose_jitter("apart", SEGMENT_SPLIT_ODDS) == SEGMENT_SPLIT_ODDS - 1
         ):
             delay, is_dropped = self._links.choose_transit(receiver)
-            receiver.last_arrival, receiver.last_sent = max(receiver.last_arrival, now + delay), now
+            receiver.last_arrival = max(receiver.last_arrival, now + delay)
+            receiver.last_sent = now
             is_lost |= is_dropped
         receiver.in_flight.append(TcpSegment(receiver.last_arrival, event, is_lost))
         self.segment_count += 1
@@ -271,14 +279,16 @@ class TcpTransport:
 
     def _acknowledge(self, sender: TcpEndpoint) -> None:
         """Tell `sender` that the peer has everything that was delivered so far."""
-        sender.last_acked, sender.unanswered_probes = self._simulator.now, 0
+        sender.last_acked = self._simulator.now
+        sender.unanswered_probes = 0
         state = sender.retransmission
         if state is None or state.has_gap:
             return
         sender.retransmission = None
         if state.undelivered:
             resumed = self._await_acknowledgment(sender)
-            resumed.has_gap, resumed.undelivered = True, state.undelivered
+            resumed.has_gap = True
+            resumed.undelivered = state.undelivered
             self._retransmit(sender, resumed)
 
     # Retransmission
@@ -319,7 +329,9 @@ class TcpTransport:
             return
         events: list[GuestMessage] = []
         if state.has_gap:
-            events, state.undelivered, state.has_gap = state.undelivered, [], False
+            events = state.undelivered
+            state.undelivered = []
+            state.has_gap = False
         self._receive(receiver, events)
         self.wake_holders(receiver)
 
@@ -331,7 +343,8 @@ class TcpTransport:
             self._schedule_keepalive(endpoint, endpoint.options[KEEPIDLE] * SECOND)
 
     def _schedule_keepalive(self, endpoint: TcpEndpoint, delay: Nanos) -> None:
-        when, generation = self._simulator.now + delay, endpoint.keepalive_generation
+        when = self._simulator.now + delay
+        generation = endpoint.keepalive_generation
         self._simulator.call_at(when, self._on_keepalive_timer, endpoint, generation)
 
     def _on_keepalive_timer(self, endpoint: TcpEndpoint, generation: int) -> None:
@@ -339,7 +352,8 @@ class TcpTransport:
         is_current = generation == endpoint.keepalive_generation
         if not (is_current and endpoint.is_established and endpoint.holders):
             return
-        options, idle = endpoint.options, self._simulator.now - endpoint.last_acked
+        options = endpoint.options
+        idle = self._simulator.now - endpoint.last_acked
         max_idle = options[KEEPIDLE] * SECOND
         if options[USER_TIMEOUT]:
             has_expired = endpoint.unanswered_probes > 0 and idle >= options[USER_TIMEOUT] * MS

@@ -275,7 +275,8 @@ class SimDisk:
         Raises:
             InfrastructureError: If any other record is corrupt.
         """
-        damaged, last = self.damaged_index, len(self.records) - 1
+        damaged = self.damaged_index
+        last = len(self.records) - 1
         if damaged is not None and damaged < last:
             raise InfrastructureError(
                 f"record {damaged + 1} is damaged, and is not the last record in the log "

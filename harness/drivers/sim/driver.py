@@ -159,7 +159,8 @@ class SimRun:
             apply=self._apply,
             on_completion=self._finish_nemesis_op,
         )
-        sim.on_complete, sim.on_observe = self._clients.on_complete, self._clients.on_observe
+        sim.on_complete = self._clients.on_complete
+        sim.on_observe = self._clients.on_observe
         self._liveness = self._create_liveness_monitor()
 
     def _create_liveness_monitor(self) -> LivenessMonitor | None:
@@ -190,7 +191,8 @@ class SimRun:
         The run ends after the cooldown that follows the workload, at the first invariant
         violation or node crash, or when it has used up `max_recovery_events`.
         """
-        cluster, violation = self.cluster, None
+        cluster = self.cluster
+        violation = None
         try:
             for node in cluster.nodes:
                 cluster.start(node)
@@ -266,8 +268,11 @@ class SimRun:
         Raises:
             InvariantViolationError: If an invariant fails, or simulated time stops advancing.
         """
-        sim, commands, check_interval = self._sim, self._commands, self._options.check_every
-        check_at, status_at = check_interval, 0
+        sim = self._sim
+        commands = self._commands
+        check_interval = self._options.check_every
+        check_at = check_interval
+        status_at = 0
         last_advance = (sim.now, 0)  # When time last advanced, and the event count then.
         while True:
             sim.run(min(check_at, self._event_limit) - sim.event_count, commands)
@@ -293,7 +298,8 @@ class SimRun:
 
     def _handle_event_limit(self) -> bool:
         """Handle a run that has reached `max_events`, and return whether the run is over."""
-        options, count = self._options, self._sim.event_count
+        options = self._options
+        count = self._sim.event_count
         last_event = options.max_events + options.max_recovery_events
         if count >= last_event:
             self._stop_reason = f"the run had not finished after {count:,} simulator events"
@@ -305,7 +311,8 @@ class SimRun:
 
     def _execute_commands(self) -> bool:
         """Execute the interpreter's queued commands, and return whether the run is over."""
-        commands, sim = self._commands, self._sim
+        commands = self._commands
+        sim = self._sim
         i = 0
         while i < len(commands):  # A command may append others.
             command: Any = commands[i]

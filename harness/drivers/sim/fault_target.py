@@ -64,7 +64,8 @@ class SimCluster:
         # The state machine that each node started last, unless its disk has been wiped since.
         self.latest_machines: dict[NodeId, NodeStateMachine] = {}
         sim.endpoints.update(self.nodes)
-        sim.on_report, sim.on_disk_full = self._on_state_report, self._on_disk_full
+        sim.on_report = self._on_state_report
+        sim.on_disk_full = self._on_disk_full
         sim.triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
         self._true_clock = SimClock(HOUR if has_clock_faults(config.nemesis) else 0)
         clock_rng = random_stream(config.seed, "clocks")
@@ -154,7 +155,8 @@ class SimCluster:
         node = self.nodes[name]
         unsent = self._sim.drop_last_sends(node, self._crash_rng)
         if torn is None:
-            details, evidence = node.disk.crash(self._crash_rng), {}
+            details = node.disk.crash(self._crash_rng)
+            evidence = {}
         else:
             details = evidence = node.disk.lose_unsynced(self._crash_rng, torn=torn)
         node.stop()
@@ -186,7 +188,8 @@ class SimCluster:
     def set_clock(self, action: ClockAction) -> ActionResult:
         """Shift or reset a node's clock."""
         node = self.nodes[action.node]
-        old, now = node.clock or self._true_clock, self._sim.now
+        old = node.clock or self._true_clock
+        now = self._sim.now
         if isinstance(action, BumpClock):
             new = replace(old, offset=old.offset + action.delta)
             evidence = {"moved_ms": abs(new.read(now) - old.read(now)) // MS}
@@ -204,7 +207,8 @@ class SimCluster:
     def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         """Slow down, fill, corrupt or heal a node's disk."""
         node = self.nodes[action.node]
-        disk, evidence = node.disk, {}
+        disk = node.disk
+        evidence = {}
         if isinstance(action, SlowDisk):
             disk.sync_delay = action.delay
         elif isinstance(action, FillDisk):
@@ -217,7 +221,8 @@ class SimCluster:
             evidence = {"damaged": 1}
         elif action.fault == DISK_FULL:
             evidence = {"refused": disk.rejected_writes, "ended": int(node.exited)}
-            disk.full, disk.rejected_writes = False, 0
+            disk.full = False
+            disk.rejected_writes = 0
         else:
             evidence = {"slowed": disk.slowed_syncs}
             disk.sync_delay = disk.slowed_syncs = 0

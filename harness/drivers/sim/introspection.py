@@ -62,7 +62,8 @@ def _system_function_name(frame: FrameType) -> str:
     Returns "" for a function that traces omit: library and harness code, lambdas, nested functions,
     dunder methods and properties.
     """
-    code, module = frame.f_code, str(frame.f_globals.get("__name__"))
+    code = frame.f_code
+    module = str(frame.f_globals.get("__name__"))
     is_library = module.startswith("weaklink.harness.") or "site-packages" in code.co_filename
     is_library = is_library and not module.startswith(("weaklink.systems.", "weaklink.workloads."))
     if is_library or module.partition(".")[0] in sys.stdlib_module_names or "<" in code.co_qualname:
@@ -127,7 +128,8 @@ def diff_fields(
     """
     changes = {}
     for name in {**before, **after}:
-        old, new = before.get(name), after.get(name)
+        old = before.get(name)
+        new = after.get(name)
         if old is not new and old != new and (new != now or not now):
             changes[name.removeprefix(".")] = (old, new)
     return changes

@@ -105,7 +105,9 @@ def build_node_service_times(
 
 def check_service_times(service_times: ServiceTimes, system: System) -> Iterator[OptionError]:
     """Yield an error for each message kind or node in `service_times` that the system lacks."""
-    known_kinds, nodes, root = list_message_kinds(system), all_node_ids(system), "service_times"
+    known_kinds = list_message_kinds(system)
+    nodes = all_node_ids(system)
+    root = "service_times"
     for times, path in ((service_times.receive, (root,)), (service_times.send, (root, "send"))):
         for kind in times:
             if kind not in known_kinds:

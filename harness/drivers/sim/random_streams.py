@@ -16,7 +16,8 @@ class _LazilySeededRandom(Random):
     _pending_seed: int | None = None
 
     def seed_later(self, seed: int) -> None:
-        self._pending_seed, self.gauss_next = seed, None
+        self._pending_seed = seed
+        self.gauss_next = None
 
     def seed(self, a: Any = None, version: int = 2) -> None:
         self._pending_seed = None
@@ -49,7 +50,8 @@ class RandomStreams:
         A stream that `is_busy` has faster draws, but is slower to reseed.
         """
         rng = random_stream(self._seed, name or owner)
-        state, first_draw = rng.getstate(), rng.getrandbits(64)
+        state = rng.getstate()
+        first_draw = rng.getrandbits(64)
         if is_busy:
             self._streams[owner] = rng.seed, first_draw
         else:

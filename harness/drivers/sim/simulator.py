@@ -126,7 +126,8 @@ class StateMachineSimulator:
 
     def run(self, max_events: int, pending_commands: list[Any]) -> None:
         """Handle up to `max_events` events, stopping early if `pending_commands` is not empty."""
-        queue, pop = self.queue, heappop
+        queue = self.queue
+        pop = heappop
         remaining = max_events
         while queue and remaining:
             event = pop(queue)
@@ -239,7 +240,8 @@ class StateMachineSimulator:
             return
         node.blocked = node.idle = False
         if node.pending_effects is not None:
-            effects, node.pending_effects = node.pending_effects, None
+            effects = node.pending_effects
+            node.pending_effects = None
             self.apply_effects(node, effects)
         inbox = node.inbox
         while inbox and not node.blocked:

@@ -84,7 +84,8 @@ class EdnReader:
             self.offset = 0
             yield from self.iter_forms()
             return
-        open_offset, closer = self._token_start, _CLOSING_DELIMITERS[token["open"]]
+        open_offset = self._token_start
+        closer = _CLOSING_DELIMITERS[token["open"]]
         while (inner := self._next_nested_token(open_offset)).lastgroup != "close":
             if not self._skip_discard(inner):
                 yield self._read_form_with_offset(inner)
@@ -157,7 +158,8 @@ class EdnReader:
 
     def _read_collection(self, opener: str) -> Any:
         """Parse the rest of a list, vector, map or set, after its opening delimiter."""
-        open_offset, closer = self._token_start, _CLOSING_DELIMITERS.get(opener, "")
+        open_offset = self._token_start
+        closer = _CLOSING_DELIMITERS.get(opener, "")
         if opener == "#_":  # Skip the discarded form, and return the next one.
             self._read_form(self._next_nested_token(open_offset))
             return self._read_form(self._next_nested_token(open_offset))

@@ -44,7 +44,8 @@ def iter_entry_batches(data: bytes, source: str, fields: frozenset[str]) -> Iter
         HistoryError: If the text is not EDN, or an entry is not a map.
     """
     notations = NotationTable()
-    scanner, head_size = EdnScanner(data, fields, notations), 0
+    scanner = EdnScanner(data, fields, notations)
+    head_size = 0
     if opener := _LIST_START.match(data):
         _advance(scanner, opener[0])
     start = scanner.offset

@@ -30,7 +30,8 @@ T = TypeVar("T")
 REPORT_DIR = "etcd-report"  # A subdirectory of the run directory.
 WORKLOAD_NAME = "etcd-robustness"  # The workload that writes a report.
 WATCH_F = "follow"  # The `f` of a watch in Weaklink's histories.
-OPERATIONS_FILE, WATCHES_FILE = "operations.json", "watch.json"
+OPERATIONS_FILE = "operations.json"
+WATCHES_FILE = "watch.json"
 PUT: Final = "put-operation"
 DELETE: Final = "delete-operation"
 RANGE: Final = "range-operation"
@@ -295,7 +296,8 @@ class EtcdReport:
     """
 
     def __init__(self, operations: _JsonObjectSource, watches: _JsonObjectSource) -> None:
-        self.operations, self.watches = operations, watches
+        self.operations = operations
+        self.watches = watches
 
     def read_operation(self, index: int) -> EtcdOperation:
         """Decode the operation at `index`."""
@@ -380,13 +382,15 @@ class _FileObjectSource:
         # The most recently read block of each file, as (offset, data).
         self._read_ahead: dict[int, tuple[int, bytes]] = {}
         self._first_indices: list[int] = []  # The index of each file's first object.
-        self._starts, self._ends = array("q"), array("q")
+        self._starts = array("q")
+        self._ends = array("q")
         for file_index, path in enumerate(self._paths):
             self._first_indices.append(len(self._starts))
             if not path.is_file():  # Reading a pipe could block.
                 raise UserError(f"{path}: not a file", code=ErrorCode.INVALID_HISTORY)
             starts: list[int] = []
-            size, last_byte = 0, b"\n"
+            size = 0
+            last_byte = b"\n"
             for block in self._iter_blocks(file_index):
                 # Treat the first content as an object, even if it is malformed.
                 if not starts and block.strip():
@@ -395,7 +399,8 @@ class _FileObjectSource:
                     size + match.start() for match in _OBJECT_START.finditer(last_byte + block)
                 )
                 starts += [start for start in candidates if start > starts[0]]
-                size, last_byte = size + len(block), block[-1:]
+                size = size + len(block)
+                last_byte = block[-1:]
             self._starts.extend(starts)
             self._ends.extend([*starts, size][1:])
 
@@ -404,7 +409,8 @@ class _FileObjectSource:
 
     def read_json(self, index: int) -> bytes:
         """Read the JSON object at `index` from the client file that contains it."""
-        file_index, start = bisect_right(self._first_indices, index) - 1, self._starts[index]
+        file_index = bisect_right(self._first_indices, index) - 1
+        start = self._starts[index]
         size = self._ends[index] - start
         if size > MAX_OBJECT_BYTES:
             raise UserError(
@@ -474,7 +480,8 @@ class _HistoryObjectSource:
 
     def read_json(self, index: int) -> bytes:
         """Encode the history's call at `index` as an operation or watch of an etcd report."""
-        invocation, completion = self.calls[index].invoke, self.calls[index].completion
+        invocation = self.calls[index].invoke
+        completion = self.calls[index].completion
         if invocation.f == WATCH_F:
             received = completion.value if completion and completion.type == OK else ()
             responses = [
@@ -498,7 +505,8 @@ class _HistoryObjectSource:
 
     def locate(self, index: int) -> ReportLocation:
         """Return the line in history.jsonl and the client of the call at `index`."""
-        invocation, completion = self.calls[index].invoke, self.calls[index].completion
+        invocation = self.calls[index].invoke
+        completion = self.calls[index].completion
         node_suffix = f" through {completion.node}" if completion and completion.node else ""
         return ReportLocation(
             "history.jsonl",

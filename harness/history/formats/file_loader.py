@@ -234,7 +234,8 @@ def rename_operations(history: History, mapping: ColumnMapping, source: str) -> 
         )
     if not groups["f"]:
         return history
-    columns, lines = history.columns, history.line_numbers
+    columns = history.columns
+    lines = history.line_numbers
     old_names = {op.f for op in history} if columns is None else columns.f_names
     names = {f: mapping.translate("f", f) or f for f in old_names}
     if columns is None:
@@ -242,7 +243,8 @@ def rename_operations(history: History, mapping: ColumnMapping, source: str) -> 
         renamed = History(ops, source=source, line_numbers=lines, is_timed=history.is_timed)
     else:
         renamed = History.from_columns(columns.rename_operations(names), line_numbers=lines)
-    renamed.node_states, renamed.details = history.node_states, history.details
+    renamed.node_states = history.node_states
+    renamed.details = history.details
     renamed.assumptions = history.assumptions
     return renamed
 
@@ -362,7 +364,8 @@ def _split_json_records(data: bytes, source: str) -> list[tuple[int, bytes]]:
     except JSON_DECODE_ERRORS as error:
         raise _array_decode_error(error, data, source) from None
     records = []
-    line, offset = 1, 0
+    line = 1
+    offset = 0
     for member in members:
         start = data.index(member, offset)
         line += data.count(b"\n", offset, start)
@@ -747,15 +750,14 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
                 )
             continue
         process, *op_fields = match.groups()
-        i, is_client = len(ops), process.isascii() and process.isdigit() and len(process) < 19
+        i = len(ops)
+        is_client = process.isascii() and process.isdigit() and len(process) < 19
         if is_client and (op := parse_op(*op_fields, split_key)):
             value = list(op.value) if type(op.value) is list else op.value
             ops.append(Op(i, i, int(process), op.type, op.f, value, op.error, op.key))
         else:
-            row, location = (
-                _parse_log_fields(match.groups(), source, line_number, notations),
-                SourceLocation(source, line_number),
-            )
+            row = _parse_log_fields(match.groups(), source, line_number, notations)
+            location = SourceLocation(source, line_number)
             ops.append(
                 normalize_op(
                     op_from_fields(row, i, i, location), row, location, split_key=split_key
@@ -972,7 +974,9 @@ def op_from_fields(fields: dict[str, Any], index: int, time: int, location: Sour
     for name in ("process", "type", "f"):
         if fields.get(name) is None:
             raise HistoryError.from_location(location, f"this operation has no :{name} field")
-    process, type_, f = fields["process"], fields["type"], fields["f"]
+    process = fields["process"]
+    type_ = fields["type"]
+    f = fields["f"]
     if not isinstance(process, (int, str)) or isinstance(process, bool):
         raise HistoryError.from_location(
             location, f"process is {process!r}; it must be a number or nemesis"

@@ -73,7 +73,8 @@ def _count_ties(history: History) -> int:
     """Count the invocations that have the same time as another process's ok or fail completion."""
     if history.columns is not None:
         return history.columns.count_ties()
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     processes_by_end_time: dict[int, set[object]] = {}
     for i in history.invocation_indices:
         if partner[i] >= 0 and ops[partner[i]].type != INFO:
@@ -94,7 +95,7 @@ def detect_echoed_increments(history: History, increment_ops: Collection[str]) -
     """
     columns = history.columns
     if not increment_ops or (
-        columns is not None and not {*increment_ops, "txn"} & {*columns.f_names}
+        columns is not None and not {*increment_ops, "txn"} & set(columns.f_names)
     ):
         return False
     reads: list[tuple[int, Any]] = []  # (invocation index, result)
@@ -133,7 +134,8 @@ def iter_single_key_ops(
     Yields:
         `(invocation index, completion type, f, argument, result)`.
     """
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     for i in invocations:
         op = ops[i]
         completion = ops[partner[i]] if partner[i] >= 0 else None
@@ -158,7 +160,8 @@ def _count_reused_processes(history: History) -> int:
     """Count the processes that invoke another operation after an info completion."""
     if history.columns is not None:
         return history.columns.count_reused_processes()
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     crashed: set[object] = set()
     reused: set[object] = set()
     for i in history.invocation_indices:

@@ -35,7 +35,8 @@ _FAILURE_ATTRIBUTES = (
     "exception.message",
 )
 _FAILURE_FLAGS = ("timeout", "timed_out", "cancelled", "canceled")
-_HTTP_SUCCESS, _RPC_SUCCESS = r"[123]\d\d", "0|OK"
+_HTTP_SUCCESS = r"[123]\d\d"
+_RPC_SUCCESS = "0|OK"
 _SUCCESS_CODES = {
     "http.response.status_code": _HTTP_SUCCESS,
     "http.status_code": _HTTP_SUCCESS,
@@ -66,10 +67,12 @@ def read_spans(text: str, source: str) -> HistoryTable:
             raise HistoryError(
                 f"{source}:{line}: invalid OpenTelemetry spans: {reason}", path=source, line=line
             ) from None
-        starts, offset = _SPAN_MARKER.finditer(raw), 0
+        starts = _SPAN_MARKER.finditer(raw)
+        offset = 0
         for cells in spans:
             if start := next(starts, None):
-                line, offset = line + raw.count("\n", offset, start.end()), start.end()
+                line = line + raw.count("\n", offset, start.end())
+                offset = start.end()
             count += 1
             records.setdefault(repr(cells) if cells["span.id"] else count, (line, cells))
     notes = []
@@ -78,7 +81,8 @@ def read_spans(text: str, source: str) -> HistoryTable:
     hosts = {str(cells.get("host.name")) for _, cells in records.values()} - {"None"}
     if len(hosts) > 1:
         notes.append(f"the spans are from {len(hosts)} hosts: assuming that their clocks agree")
-    lines, spans = [line for line, _ in records.values()], [cells for _, cells in records.values()]
+    lines = [line for line, _ in records.values()]
+    spans = [cells for _, cells in records.values()]
     names = dict.fromkeys(name for cells in spans for name in cells)
     columns = {name: [cells.get(name) for cells in spans] for name in names}
     return HistoryTable(source, lines, columns, notes=tuple(notes), is_spans=True)
@@ -86,9 +90,13 @@ def read_spans(text: str, source: str) -> HistoryTable:
 
 def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
     """Yield `(first line number, source text, value)` for each JSON document."""
-    decode, line, last, end = json.JSONDecoder().raw_decode, 1, 0, 0
+    decode = json.JSONDecoder().raw_decode
+    line = 1
+    last = 0
+    end = 0
     while (start := _WHITESPACE.match(text, end).end()) < len(text):  # type: ignore[union-attr]
-        line, last = line + text.count("\n", last, start), start
+        line = line + text.count("\n", last, start)
+        last = start
         try:
             document, end = decode(text, start)
         except (ValueError, RecursionError) as error:
@@ -167,7 +175,7 @@ def _add_derived_cells(cells: dict[str, Any], events: Any, links: list[Any]) -> 
     derived = {
         "span.failure": next(iter(failures), None),
         "span.not_found": next(iter(not_found), None),
-        "span.links": [*map(str, links)] if cells["span.kind"] == "consumer" else [],
+        "span.links": list(map(str, links)) if cells["span.kind"] == "consumer" else [],
     }
     built_in = {name: cell for name, cell in cells.items() if name.startswith("span.")}
     return built_in | derived | {name: cells[name] for name in cells if name not in derived}

@@ -70,7 +70,8 @@ def _iter_ancestors(
     span: SpanCells, spans_by_id: Mapping[str, list[SpanCells]]
 ) -> Iterator[SpanCells]:
     """Yield the spans that caused `span`, nearest first."""
-    seen, queue = {id(span)}, [span]
+    seen = {id(span)}
+    queue = [span]
     for child in queue:
         # In Zipkin's model, a server span shares the ID of its client span.
         shared = spans_by_id[child["span.id"]] if child["span.id"] else []

@@ -148,7 +148,8 @@ class CellParser:
     def __init__(
         self, dialect: TableDialect, parse_number: Callable[[str], Any] = parse_numeral
     ) -> None:
-        self._dialect, self._parse_number = dialect, parse_number
+        self._dialect = dialect
+        self._parse_number = parse_number
         self._decode = msgspec.json.Decoder(float_hook=parse_number).decode
         self._decode_python = msgspec.json.Decoder(
             float_hook=lambda text: self._convert_literal(float(text))
@@ -200,7 +201,9 @@ class CellParser:
         return value
 
     def _parse_with_shortcuts(self, cell: str) -> Any:
-        first, text, decode = cell[:1], cell, self._decode
+        first = cell[:1]
+        text = cell
+        decode = self._decode
         if first not in ("[", "{", '"') or cell == "{}":
             if "." in cell and _JSON_NUMBER.fullmatch(cell):
                 return self._parse_number(cell)

@@ -168,7 +168,8 @@ def read_csv(data: bytes, source: str) -> HistoryTable:
         raise HistoryError(
             f"{source}:{rows.line}: {message}", path=source, line=rows.line
         ) from None
-    columns, unstripped = {}, {}
+    columns = {}
+    unstripped = {}
     for name, raw in compress(zip(names, rows.columns, strict=True), names):
         column = list(map(str.strip, raw))
         if delimiter == ";" and "," in "".join(column):  # Such files use a decimal comma.
@@ -222,7 +223,8 @@ class TableEvents:
             raise HistoryError(
                 f"{table.source}:1: the file contains no operations", path=table.source, line=1
             )
-        self.table, self.mapping = table, mapping
+        self.table = table
+        self.mapping = mapping
         self.notes = list(table.notes)
         self.column_names = list(table.columns)
         self._has_span_columns = any(name.startswith("span.") for name in table.columns)
@@ -253,7 +255,8 @@ class TableEvents:
 
     def _note_columns(self) -> None:
         """Add notes about the columns that were guessed, unused or missing."""
-        table, mapping = self.table, self.mapping
+        table = self.table
+        mapping = self.mapping
         used = {
             *self.field_columns.values(),
             *mapping.pattern_groups["only"],
@@ -275,14 +278,15 @@ class TableEvents:
             [f"unused columns: {', '.join(self.unused_columns)}"] if self.unused_columns else []
         )
         self.notes += ["; ".join(remarks)] if remarks else []
-        if not {"type", "error"} & {*self.field_columns}:
+        if not {"type", "error"} & set(self.field_columns):
             self.notes.append("no `type` column: treating every operation with an end time as ok")
 
     def _schedule_events(self) -> None:
         """Determine the process of each row, and the order of the events."""
         are_events = "start" not in self.field_columns
         times = self._read_times(("time",) if are_events else ("start", "end"))
-        starts, ends = times[0], times[-1]
+        starts = times[0]
+        ends = times[-1]
         self._processes = self._read_processes()
         order: Sequence[int] = self.table.rows
         is_before = le if are_events else lt
@@ -307,7 +311,8 @@ class TableEvents:
                 have the same time.
         """
         last_start: dict[int, int] = {}
-        increases, decreases = False, False
+        increases = False
+        decreases = False
         for process, (start, _) in zip(processes, times, strict=True):
             increases |= last_start.get(process, start) < start
             decreases |= last_start.get(process, start) > start
@@ -363,7 +368,7 @@ class TableEvents:
             if explicit.get(field) or (candidates and field not in explicit):
                 column[field] = explicit.get(field) or unassigned.pop(candidates[0])
         required = ("f", "start", "end")
-        if not {"start", "end"} & {*column} and "type" in column:
+        if not {"start", "end"} & set(column) and "type" in column:
             required = ("f", "process", "type")
         for field in required:
             if field not in column:
@@ -391,7 +396,8 @@ class TableEvents:
 
     def _select_rows(self) -> None:
         """Keep only the rows that are operations, and add a note that counts the others."""
-        table, groups = self.table, self.mapping.pattern_groups
+        table = self.table
+        groups = self.mapping.pattern_groups
         filtered = [table.columns[name] for name in (*groups["only"], *groups["skip"])]
         if not filtered and not table.is_spans:
             return
@@ -454,7 +460,7 @@ class TableEvents:
     def _infer_dialect(self, fs: list[str]) -> TableDialect:
         """Infer how values are spelled, given the operation name of each row."""
         names = set(fs)
-        fields = {*_VALUE_FIELDS, *(["key"] if "txn" in names else [])} & {*self.field_columns}
+        fields = {*_VALUE_FIELDS, *(["key"] if "txn" in names else [])} & set(self.field_columns)
         sends_one_value = map((names - _VALUELESS_OPS - {"cas", "txn"}).__contains__, fs)
         arguments = compress(self._text_column("value"), sends_one_value)
         return infer_dialect(list(map(self._text_column, fields)), arguments)
@@ -473,7 +479,8 @@ class TableEvents:
 
     def _restore_whitespace(self) -> set[str]:
         """Restore the whitespace that is part of a value or a key, and return those cells."""
-        raw, names = self.table.unstripped, self.field_columns
+        raw = self.table.unstripped
+        names = self.field_columns
         fields = {field for field, name in names.items() if name in raw}
         spaced = {field: {c for c in raw[names[field]] if c != c.strip()} for field in fields}
         if not fields or any(map(spaced.get, ("f", "start", "end", "time"))):  # This is padding.
@@ -481,7 +488,8 @@ class TableEvents:
         values = raw[names["value"]] if "value" in fields else self._column("value")
         written = self._find_event_cells(values, INVOKE, set(self._fs) - _VALUELESS_OPS)
         spellings = Counter(map(str.strip, written | {""}))
-        parse, restored = CellParser(TableDialect()).parse_quickly, set()
+        parse = CellParser(TableDialect()).parse_quickly
+        restored = set()
         for field in fields & {*_VALUE_FIELDS, "key"}:
             kept = {
                 cell
@@ -556,7 +564,8 @@ class TableEvents:
                     written.setdefault((key, parse_numeral(numeral), role), set()).add(str(numeral))
 
         self._map_rows(collect_spellings, "f", "key", "type", *_VALUE_FIELDS)
-        arithmetic_keys, examples = self._find_arithmetic_keys(parser), []
+        arithmetic_keys = self._find_arithmetic_keys(parser)
+        examples = []
         for (key, number, _), numerals in written.items():
             if len(numerals) > 1 and numerals == seen[key, number] and key not in arithmetic_keys:
                 self._text_numerals.setdefault(key, set()).update(numerals - {str(number)})
@@ -653,7 +662,8 @@ class TableEvents:
 
     def _may_hold_results(self, name: str) -> bool:
         """Return whether a column has data for reads, and at most a placeholder for invocations."""
-        cells, before = self.table.columns[name], set()
+        cells = self.table.columns[name]
+        before = set()
         if "start" not in self.field_columns:
             before = self._find_event_cells(cells, INVOKE, set(self._fs))
         after = self._find_event_cells(cells, OK, {*_READ_OPS, ""}) - before
@@ -670,12 +680,16 @@ class TableEvents:
             [*self._present_columns("type", "error"), [end is None for end in ends]],
         )
         # Events 2i and 2i + 1 belong to the row order[i].
-        rows, types, times = [0] * (2 * len(order)), [INVOKE] * (2 * len(order)), list[int]()
+        rows = [0] * (2 * len(order))
+        types = [INVOKE] * (2 * len(order))
+        times = list[int]()
         rows[::2] = rows[1::2] = list(order)
         types[1::2] = _take(outcomes, order)
         last_completion: dict[int, int] = {}  # By process.
         for row in order:
-            process, start, end = self._processes[row], starts[row], ends[row]
+            process = self._processes[row]
+            start = starts[row]
+            end = ends[row]
             if end is not None and end < start:
                 raise self._row_error(row, "the operation ends before it starts")
             previous = last_completion.get(process)
@@ -700,14 +714,21 @@ class TableEvents:
         return _Schedule(_take(rows, events), _take(types, events), _take(times, events))
 
     def __iter__(self) -> Iterator[OpFields]:
-        schedule, fs, processes = self._schedule, self._fs, self._processes
-        keys, nodes = self._map_rows(self._read_key, "key"), self._map_rows(self._read_node, "node")
+        schedule = self._schedule
+        fs = self._fs
+        processes = self._processes
+        keys = self._map_rows(self._read_key, "key")
+        nodes = self._map_rows(self._read_node, "node")
         errors = self._map_rows(self._read_error, "error")
         read_value, read_output, read_old = self._create_value_readers()
-        has_output, has_old = "output" in self.field_columns, "old" in self.field_columns
+        has_output = "output" in self.field_columns
+        has_old = "old" in self.field_columns
         pending: dict[int, tuple[int, Any, Any]] = {}  # By process: the row, value and argument.
         for row, type_, time in zip(schedule.rows, schedule.types, schedule.times, strict=True):
-            process, f, key, node = processes[row], fs[row], keys[row], nodes[row]
+            process = processes[row]
+            f = fs[row]
+            key = keys[row]
+            node = nodes[row]
             if type_ == INVOKE:
                 if not f or (self._has_keys and key is UNSET and f != "txn"):
                     raise self._incomplete_row_error(row)
@@ -729,8 +750,10 @@ class TableEvents:
             (call, sent, result), error = pending.pop(process), errors[row]
             value = sent
             if call != row:
-                f, value = f or fs[call], read_value(row) if type_ == OK else None
-                key, node = keys[call] if key is UNSET else key, node or nodes[call]
+                f = f or fs[call]
+                value = read_value(row) if type_ == OK else None
+                key = keys[call] if key is UNSET else key
+                node = node or nodes[call]
             if type_ == OK and result is None and f in _READ_OPS:
                 result = read_output(row) if has_output else value
                 if has_output and value is not None:
@@ -878,7 +901,8 @@ class TableEvents:
 
     def _create_value_reader(self, field: str, parse: Callable[[Any], Any]) -> Callable[[int], Any]:
         """Return a function that gives the value of a row's cell for a field such as "value"."""
-        cells, mode = self._column(field), self.mapping.settings.get("values")
+        cells = self._column(field)
+        mode = self.mapping.settings.get("values")
         if mode == "text" or field not in self.field_columns:
             texts = self.table.unstripped.get(self.field_columns.get(field, ""), cells)
             return lambda row: None if is_empty(texts[row]) else str(texts[row])
@@ -918,7 +942,8 @@ class TableEvents:
 
     def _row_error(self, row: int, message: str) -> HistoryError:
         """Create a HistoryError that names the file and line of a table row."""
-        source, line = self.table.source, self.table.lines[row]
+        source = self.table.source
+        line = self.table.lines[row]
         span = f"span {self._named_cell(row, 'span.id')}: " if self.table.is_spans else ""
         return HistoryError(f"{source}:{line}: {span}{message}", path=source, line=line)
 

@@ -122,7 +122,8 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
     ensure_inside(results_dir, index_path)
     check_replaceable(index_path, INDEX_PAGE)
     triage = load_triage(results_dir, executable)
-    env, stylesheet = create_jinja_env(), Markup(read_stylesheet())
+    env = create_jinja_env()
+    stylesheet = Markup(read_stylesheet())
     env.filters |= {
         "day": format_day_and_time,
         "several": pluralize,

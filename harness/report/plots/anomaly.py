@@ -59,7 +59,10 @@ if TYPE_CHECKING:
 WIDTH, HEIGHT = 1008.0, 504.0  # In points; 1400 x 700 pixels.
 _MARGIN = 22.0
 _LABEL_WIDTH = 116.0  # The width of the lane labels.
-_BAR_HEIGHT, _ROW_HEIGHT, _TAG_HEIGHT, _MARK_HEIGHT = 17.0, 12.5, 15.0, 12.0
+_BAR_HEIGHT = 17.0
+_ROW_HEIGHT = 12.5
+_TAG_HEIGHT = 15.0
+_MARK_HEIGHT = 12.0
 _FOOTER_HEIGHT = 88.0  # Below the lanes: the time axis, the legend and notes.
 _MAX_STRIPS = 8
 _MAX_NOTES = 4
@@ -101,7 +104,9 @@ class _AnomalyPlot:
         title: str,
         timed: bool,
     ) -> None:
-        self.anomaly, self.calls, self.timed = anomaly, calls, timed
+        self.anomaly = anomaly
+        self.calls = calls
+        self.timed = timed
         self.counterexample = frozenset(select_counterexample_ops(anomaly, calls))
         has_graph = bool(anomaly.edges) and not anomaly.proof  # A proof goes above the lanes.
         self.left = _MARGIN + _LABEL_WIDTH
@@ -229,10 +234,8 @@ class _AnomalyPlot:
         for placement in lay_out_marks(
             marks, self._time_to_x, (self.left, self.right), 7.5, highlighted
         ):
-            mark, weight = (
-                placement.mark,
-                "bold" if placement.mark.index in highlighted else "normal",
-            )
+            mark = placement.mark
+            weight = "bold" if placement.mark.index in highlighted else "normal"
             style: dict[str, Any] = {"color": MARK_COLORS[mark.kind], "zorder": 5}
             self.axes.plot(
                 [placement.x], [y], marker=MARKERS[mark.kind], ms=4.5, ls="none", **style
@@ -244,7 +247,8 @@ class _AnomalyPlot:
     def _draw_bar(self, bar: OperationBar, y: float) -> None:
         """Draw an operation as a horizontal bar, highlighted if it is in the counterexample."""
         index = bar.call.invoke.index
-        is_bold, is_violation = index in self.counterexample, index == self.anomaly.violating_op
+        is_bold = index in self.counterexample
+        is_violation = index == self.anomaly.violating_op
         color = OUTCOME_COLORS[bar.call.outcome]
         half_height = _BAR_HEIGHT / 2 if is_bold else _BAR_HEIGHT / 2 - 3
         is_red = is_violation or index in self.anomaly.similar_ops
@@ -311,10 +315,12 @@ class _AnomalyPlot:
 
     def _draw_time_axis(self) -> None:
         """Draw ticks at the counterexample's invocations and returns, and label the gaps."""
-        axes, y = self.axes, self.lanes_bottom
+        axes = self.axes
+        y = self.lanes_bottom
         axes.plot([self.left, self.right], [y, y], color=MUTED_COLOR, lw=0.9)
         ticks = [(t, x) for t, x in zip(self.scale.times, self.scale.xs, strict=True)][1:-1]
-        last_right, last_text = self.left - 40, ""
+        last_right = self.left - 40
+        last_text = ""
         for time, x in ticks:
             axes.plot([x, x], [y, y + 4], color=MUTED_COLOR, lw=0.9)
             text = format_time(time) if self.timed else f"line {time}"
@@ -325,7 +331,8 @@ class _AnomalyPlot:
                 and x + label_width / 2 <= self.right + 24
             ):
                 axes.text(x, y + 12, text, size=8, ha="center", va="center", color=MUTED_COLOR)
-                last_right, last_text = x + label_width / 2, text
+                last_right = x + label_width / 2
+                last_text = text
         for (a, xa), (b, xb) in itertools.pairwise(ticks) if self.timed else ():
             text = format_duration(b - a)
             if measure_text(text, 7.5) + 12 <= xb - xa:
@@ -342,7 +349,8 @@ class _AnomalyPlot:
 
     def _draw_footer(self, shown_count: int) -> None:
         """Draw the legend and footnotes. `shown_count` is the number of operations in the plot."""
-        axes, y = self.axes, self.lanes_bottom + 46
+        axes = self.axes
+        y = self.lanes_bottom + 46
         x = self.left
         outcomes = {bar.call.outcome for lane in self.lanes for bar in lane.bars}
         for outcome in (outcome for outcome in OUTCOME_COLORS if outcome in outcomes):
@@ -445,7 +453,8 @@ def compute_time_window(
         if anomaly.plot_until is None
         else [*observation_times, anomaly.plot_until]
     )
-    first, last = min(times, default=anomaly.window[0]), max(times, default=anomaly.window[1])
+    first = min(times, default=anomaly.window[0])
+    last = max(times, default=anomaly.window[1])
     padding = max((last - first) // 10, 1)
     return first - padding, max(last, first) + padding
 

@@ -151,7 +151,8 @@ class PiecewiseTimeScale(Struct, frozen=True):
 
     def __call__(self, time: Nanos) -> float:
         """Convert a time to an x coordinate, clamped to the ends of the scale."""
-        times, xs = self.times, self.xs
+        times = self.times
+        xs = self.xs
         if time <= times[0]:
             return xs[0]
         if time >= times[-1]:
@@ -182,7 +183,8 @@ def build_time_scale(timestamps: Iterable[Nanos], left: float, right: float) -> 
         fractions = [w / sum(weights) for w in weights]
         if min(fractions) >= min_fraction:
             break
-    xs, x = [left], left
+    xs = [left]
+    x = left
     for fraction in fractions:
         x += fraction * (right - left)
         xs.append(x)

@@ -27,9 +27,13 @@ from weaklink.harness.report.plots.palette import (
 )
 from weaklink.harness.store.causal_trace import TraceStep
 
-WIDTH, MARGIN, LEFT = 1008.0, 22.0, 112.0
+WIDTH = 1008.0
+MARGIN = 22.0
+LEFT = 112.0
 MAX_LANE_WIDTH, MAX_LANES_WIDTH = 44.0, 330.0  # For one node, and for all nodes together.
-LINE_HEIGHT, ROW_GAP, FONT_SIZE = 12.5, 8.0, 8.5
+LINE_HEIGHT = 12.5
+ROW_GAP = 8.0
+FONT_SIZE = 8.5
 MAX_STEPS = 10  # The failure report lists all steps.
 MAX_PARTS_PER_LINE = 6
 MAX_LINE_CHARS = 240  # Longer lines are truncated before they are measured.
@@ -76,7 +80,8 @@ class _CausalTracePlot:
             sanitize_line(sentence)[: 4 * MAX_LINE_CHARS], WIDTH - 2 * MARGIN, 10.5, 3
         )
         top = 44 + 15 * len(header_lines) + 36
-        first, last = steps[0].time, steps[-1].time
+        first = steps[0].time
+        last = steps[-1].time
         faults = [fault for fault in faults if fault.start <= last and fault.end >= first][-6:]
         rows: list[tuple[Nanos, TraceStep | tuple[FaultInterval, str]]] = [
             (f.start, (f, "begins")) for f in faults
@@ -125,7 +130,8 @@ class _CausalTracePlot:
         If a message triggered the step, an arrow leads from the sender to the dot. The final step
         of the trace (`is_last`) is drawn in red.
         """
-        x, color = self.node_x[step.node], RED if is_last else TEXT_COLOR
+        x = self.node_x[step.node]
+        color = RED if is_last else TEXT_COLOR
         self.step_y[step.number] = y
         self._draw_text(MARGIN, y, str(step.number), 8, weight="bold", color=color)
         self.axes.plot([x], [y], marker="o", ms=8 if is_last else 5, color=color, zorder=4)
@@ -188,7 +194,8 @@ def _elide_nested(text: str, max_depth: int = 2) -> str:
     >>> _elide_nested("Append(term=3, entries=[Entry(term=3)]) to n1")
     'Append(term=3, entries=[…]) to n1'
     """
-    result, depth = "", 0
+    result = ""
+    depth = 0
     for char in text:
         depth -= char in ")]}"
         result += char if depth < max_depth else "" if result.endswith("…") else "…"

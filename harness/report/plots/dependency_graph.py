@@ -36,7 +36,8 @@ EDGE_STYLES: dict[str, tuple[str, str, str]] = {  # kind: (color, name, meaning)
 VALUE_LABELED_KINDS = ("wr", "taken", "seen")  # Edge kinds whose labels are values.
 DEFAULT_EDGE_STYLE = ("#6F42C1", "", "")
 _NODE_HEIGHT = 34.0
-_FONT_SIZE, _SMALL_FONT_SIZE = 9.5, 7.5
+_FONT_SIZE = 9.5
+_SMALL_FONT_SIZE = 7.5
 _EDGE_FONT_SIZE = 7.8
 _POSITION_LABEL_WIDTH = 52.0  # For an operation's position in the system's own order.
 
@@ -53,7 +54,8 @@ class BoundingBox(Struct, frozen=True):
 
     def contains(self, point: Point, margin: float = 0.0) -> bool:
         """Return whether a point is inside the box, or within `margin` of it."""
-        dx, dy = abs(point[0] - self.x), abs(point[1] - self.y)
+        dx = abs(point[0] - self.x)
+        dy = abs(point[1] - self.y)
         return dx <= self.w / 2 + margin and dy <= self.h / 2 + margin
 
     def overlap_area(self, other: BoundingBox) -> float:
@@ -112,7 +114,8 @@ def draw_dependency_graph(
 ) -> None:
     """Draw an anomaly's dependency graph within `bounds`: (left, top, right, bottom) in points."""
     left, top, right, bottom = bounds
-    nodes, cycle = select_graph_nodes(anomaly, calls), find_shortest_cycle(anomaly)
+    nodes = select_graph_nodes(anomaly, calls)
+    cycle = find_shortest_cycle(anomaly)
     edges = _select_edges(anomaly, nodes)
     title = "Dependencies that form a contradiction" if cycle else "The operations involved"
     axes.text(left, top + 8, title, size=10.5, weight="bold", va="center")
@@ -168,7 +171,8 @@ def lay_out_nodes(
     """
     if not cycle_length:
         return _lay_out_by_invocation(sorted(nodes), calls, area)
-    fixed, rest = tuple(nodes[:cycle_length]), tuple(nodes[cycle_length:])
+    fixed = tuple(nodes[:cycle_length])
+    rest = tuple(nodes[cycle_length:])
     orders = permutations(rest) if len(rest) <= 5 else iter([rest])
     candidates = [
         _lay_out_clockwise((*fixed, *order), cycle_length, calls, area) for order in orders
@@ -187,7 +191,8 @@ def _lay_out_by_invocation(
     count = len(nodes) if len(nodes) <= 5 else ceil(len(nodes) / 2)
     columns = [nodes[:count], nodes[count:]] if count < len(nodes) else [nodes]
     boxes: dict[int, BoundingBox] = {}
-    middle, height = (top + bottom) / 2, min(bottom - top, 95.0 * (count - 1))
+    middle = (top + bottom) / 2
+    height = min(bottom - top, 95.0 * (count - 1))
     for i, column in enumerate(columns):
         x = left + (right - left) * (i + 0.5) / len(columns)
         for j, node in enumerate(column):
@@ -217,7 +222,8 @@ def _lay_out_clockwise(
         last = nodes[2]
         boxes[last] = BoundingBox((left + right) / 2, bottom, widths[last], _NODE_HEIGHT)
         top += (bottom - top) * 0.2
-        nodes, bottom = nodes[:2], top
+        nodes = nodes[:2]
+        bottom = top
     columns = ([*nodes[:1], *reversed(nodes[1 + count :])], list(nodes[1 : 1 + count]))
     for column, is_right in zip(columns, (False, True), strict=True):
         for i, node in enumerate(column):
@@ -350,7 +356,8 @@ def _route_edges(
     curves: list[list[Point]] = []
     detours = 0
     for edge in edges:
-        a, b = boxes[edge.source], boxes[edge.target]
+        a = boxes[edge.source]
+        b = boxes[edge.target]
         is_bidirectional = any(e.source == edge.target and e.target == edge.source for e in edges)
         bends = (
             (0.32, 0.45, 0.2) if is_bidirectional else (0.0, 0.18, -0.18, 0.32, -0.32, 0.5, -0.5)
@@ -429,8 +436,10 @@ def _make_bezier_curve(a: BoundingBox, b: BoundingBox, curvature: float) -> list
 
     The control point is offset to the left by `curvature` times the distance between the centers.
     """
-    dx, dy = b.x - a.x, b.y - a.y
-    cx, cy = (a.x + b.x) / 2 + curvature * dy, (a.y + b.y) / 2 - curvature * dx
+    dx = b.x - a.x
+    dy = b.y - a.y
+    cx = (a.x + b.x) / 2 + curvature * dy
+    cy = (a.y + b.y) / 2 - curvature * dx
     curve = []
     for i in range(21):
         t = i / 20
@@ -543,10 +552,13 @@ def _list_label_positions(curve: Sequence[Point], w: float, h: float) -> list[Po
     for fraction in (0.5, 0.42, 0.58, 0.34, 0.66, 0.26, 0.74):
         i = round(fraction * (len(curve) - 1))
         x, y = curve[i]
-        a, b = curve[max(i - 3, 0)], curve[min(i + 3, len(curve) - 1)]
-        dx, dy = b[0] - a[0], b[1] - a[1]
+        a = curve[max(i - 3, 0)]
+        b = curve[min(i + 3, len(curve) - 1)]
+        dx = b[0] - a[0]
+        dy = b[1] - a[1]
         length = hypot(dx, dy) or 1.0
-        nx, ny = -dy / length, dx / length
+        nx = -dy / length
+        ny = dx / length
         near_offset = abs(nx) * w / 2 + abs(ny) * h / 2 + 2
         far_offset = near_offset + _NODE_HEIGHT / 2
         positions += [

@@ -183,7 +183,8 @@ def _draw_outages(panel: Axes, outages: Sequence[Outage], end: int) -> None:
     if outages:
         panel.set_ylim(panel.get_ylim()[0] / 4)  # Leave space below the points.
     for i, outage in enumerate(outages):
-        x0, x1 = outage.start / SECOND, outage.end / SECOND
+        x0 = outage.start / SECOND
+        x1 = outage.end / SECOND
         panel.plot([x0, x1], [0.03, 0.03], color=_OUTAGE_COLOR, lw=3, transform=transform, zorder=5)
         time_to_next = (outages[i + 1].start if i + 1 < len(outages) else end) - outage.start
         if time_to_next * 12 >= end:
@@ -196,7 +197,8 @@ def _style_panel(panel: Axes, series: LatencySeries) -> None:
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
     panel.set_yscale("log")
-    low, high = float(series.latencies_ns.min()), float(series.latencies_ns.max())
+    low = float(series.latencies_ns.min())
+    high = float(series.latencies_ns.max())
     panel.set_ylim(low / 1.6, max(high, low * 10) * 4)  # Leave space for the title.
     panel.yaxis.set_major_locator(LogLocator(10, numticks=8))
     panel.yaxis.set_major_formatter(FuncFormatter(lambda ns, _: format_duration(round(ns))))

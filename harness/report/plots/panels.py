@@ -31,13 +31,11 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 WIDTH = 1008.0
-_LEFT_MARGIN, _RIGHT_MARGIN, _HEADER_HEIGHT, _FOOTER_HEIGHT, _PANEL_GAP = (
-    70.0,
-    18.0,
-    44.0,
-    34.0,
-    12.0,
-)
+_LEFT_MARGIN = 70.0
+_RIGHT_MARGIN = 18.0
+_HEADER_HEIGHT = 44.0
+_FOOTER_HEIGHT = 34.0
+_PANEL_GAP = 12.0
 MAX_STRIPS = 10
 STRIP_HEIGHT = 14.0  # In points.
 
@@ -86,7 +84,8 @@ def create_time_panels(
     plot_width = WIDTH - _LEFT_MARGIN - _RIGHT_MARGIN
     _draw_header(add_point_axes(fig, 0, 0, WIDTH, _HEADER_HEIGHT), title, note, legend)
     padding = max((span[1] - span[0]) // 250, 1)  # Keep points off the edges.
-    start, end = span[0] - padding, span[1] + padding
+    start = span[0] - padding
+    end = span[1] + padding
     if fault_rows:
         strip_axes = add_point_axes(fig, _LEFT_MARGIN, _HEADER_HEIGHT, plot_width, strips_height)
 
@@ -94,7 +93,8 @@ def create_time_panels(
             return min(max((time - start) / (end - start), 0.0), 1.0) * plot_width
 
         draw_fault_strips(strip_axes, fault_rows[:MAX_STRIPS], time_to_x, 0.0, plot_width, 0.0)
-    axes, y = [], _HEADER_HEIGHT + strips_height + 2
+    axes = []
+    y = _HEADER_HEIGHT + strips_height + 2
     for i, height in enumerate(heights):
         box = (
             _LEFT_MARGIN / WIDTH,
@@ -345,7 +345,8 @@ def _compute_x_range(
     band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
 ) -> tuple[float, float]:
     """Return the left and right x coordinates of the rectangle that shows a fault."""
-    x0, x1 = time_to_x(band.start), time_to_x(band.end) if band.ended else right
+    x0 = time_to_x(band.start)
+    x1 = time_to_x(band.end) if band.ended else right
     x1 = min(max(x1, x0 + 2), right)  # Keep even the shortest fault visible.
     return max(left, min(x0, x1 - 2)), x1
 

@@ -22,9 +22,16 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 # In points.
-WIDTH, MARGIN, LEFT, TOP = 760.0, 14.0, 86.0, 78.0
-FONT_SIZE, LINE_HEIGHT, ROW_GAP, PADDING = 9.5, 13.0, 9.0, 4.0
-MIN_LABEL_WIDTH, LOG_WIDTH = 300.0, 400.0
+WIDTH = 760.0
+MARGIN = 14.0
+LEFT = 86.0
+TOP = 78.0
+FONT_SIZE = 9.5
+LINE_HEIGHT = 13.0
+ROW_GAP = 9.0
+PADDING = 4.0
+MIN_LABEL_WIDTH = 300.0
+LOG_WIDTH = 400.0
 STUB_COLOR, LOG_BACKGROUND, HEAL_BACKGROUND = "#0B5CAD", "#F1F3F5", "#DDF1E0"
 _RIGHT = WIDTH - MARGIN
 
@@ -88,7 +95,8 @@ def _lay_out(step: SequenceStep, xs: Mapping[str, float]) -> _Row:
         centers = [xs[node] for node in step.nodes if node in xs] or [LEFT]
         x = min((min(centers) + max(centers) - width) / 2, _RIGHT - 8 - width)
         return _Row(step, max(LEFT + 8, x), lines, [])
-    left, right = min(xs[node] for node in step.nodes), max(xs[node] for node in step.nodes)
+    left = min(xs[node] for node in step.nodes)
+    right = max(xs[node] for node in step.nodes)
     limit = max(right - left - 16, MIN_LABEL_WIDTH) if right > left else LOG_WIDTH
     # A long line covers several lifelines, so it names its node.
     label = f"{step.nodes[0]}: {step.text}" if step.kind is SequenceStepKind.LOG else step.text
@@ -101,7 +109,8 @@ def _lay_out(step: SequenceStep, xs: Mapping[str, float]) -> _Row:
 
 
 def _draw_row(axes: Axes, row: _Row, top: float, xs: Mapping[str, float]) -> None:
-    step, kinds = row.step, SequenceStepKind
+    step = row.step
+    kinds = SequenceStepKind
     is_arrow = not _spans_diagram(step) and len(step.nodes) > 1
     color = {kinds.STUB_CALL: STUB_COLOR, kinds.VIOLATION: "white"}.get(step.kind, TEXT_COLOR)
     weight = "bold" if step.kind in (kinds.FAULT, kinds.VIOLATION) else "normal"

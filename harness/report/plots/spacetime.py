@@ -45,16 +45,22 @@ from weaklink.harness.store.message_log import LoggedMessage, read_messages
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-MAX_MESSAGES, MAX_LIFELINES, MAX_FALLBACK_MESSAGES = 60, 16, 20
+MAX_MESSAGES = 60
+MAX_LIFELINES = 16
+MAX_FALLBACK_MESSAGES = 20
 # Fields of a message body that are not payload.
 ENVELOPE_FIELDS = frozenset({"type", "msg_id", "in_reply_to"})
 IDLE_GAP_DIVISOR = 10  # A gap longer than a tenth of the plotted time is drawn as a break.
 
-WIDTH, MARGIN = 1008.0, 22.0
+WIDTH = 1008.0
+MARGIN = 22.0
 LEFT, RIGHT = 80.0, WIDTH - MARGIN  # The horizontal extent of the lifelines.
-HEADER_HEIGHT, FOOTER_HEIGHT = 72.0, 18.0
+HEADER_HEIGHT = 72.0
+FOOTER_HEIGHT = 18.0
 # The heights of rows with text, rows without text, and breaks in the time axis.
-TEXT_ROW_HEIGHT, BLANK_ROW_HEIGHT, BREAK_HEIGHT = (14.0, 5.0, 16.0)
+TEXT_ROW_HEIGHT = 14.0
+BLANK_ROW_HEIGHT = 5.0
+BREAK_HEIGHT = 16.0
 TEXT_BACKGROUND = {"facecolor": "white", "edgecolor": "none", "alpha": 0.7, "pad": 0.4}
 
 
@@ -76,10 +82,8 @@ def select_messages(
 
     `read_log` returns all messages of the run, and is called twice.
     """
-    start, end = (
-        min(call.invoke.time for call in counterexample),
-        max(call.end_time for call in counterexample),
-    )
+    start = min(call.invoke.time for call in counterexample)
+    end = max(call.end_time for call in counterexample)
     topic, subjects = _find_subjects(counterexample, key)
     relevant_exchanges = {
         _get_exchange_id(record)
@@ -87,7 +91,9 @@ def select_messages(
         if start <= record.sent <= end
         and not subjects.isdisjoint(_iter_scalars(record.message.body))
     }
-    client_messages, peer_messages, total = [], [], 0
+    client_messages = []
+    peer_messages = []
+    total = 0
     recent: deque[LoggedMessage] = deque(maxlen=MAX_FALLBACK_MESSAGES)
     for record in read_log():
         total += 1
@@ -100,7 +106,8 @@ def select_messages(
         elif record.sent <= end:
             recent.append(record)
     if not peer_messages:
-        peer_messages, topic = list(recent), "the last messages between nodes" if recent else ""
+        peer_messages = list(recent)
+        topic = "the last messages between nodes" if recent else ""
     selected = sorted(
         _limit_messages(client_messages, peer_messages, counterexample),
         key=lambda record: record.sent,
@@ -156,7 +163,9 @@ def _get_exchange_id(record: LoggedMessage) -> tuple[NodeId, NodeId, str]:
 
     A message without an ID is identified by its send time.
     """
-    source, dest, body = record.by, record.message.dest, record.message.body
+    source = record.by
+    dest = record.message.dest
+    body = record.message.body
     if "in_reply_to" in body:
         return dest, source, str(body["in_reply_to"])
     return source, dest, str(body.get("msg_id", f"at {record.sent}"))
@@ -247,7 +256,8 @@ class _SpacetimePlot:
         violating_call: Call | None,
         faults: Sequence[FaultInterval],
     ) -> None:
-        self.violating_call, messages = violating_call, selection.messages
+        self.violating_call = violating_call
+        messages = selection.messages
         spans = [(call.invoke.time, call.end_time) for call in counterexample]
         spans += [(record.sent, record.end_time) for record in messages]
         self.start_time = min(start for start, _ in spans)
@@ -306,13 +316,15 @@ class _SpacetimePlot:
             if fault.end < last
         ]
         max_gap = (last - self.start_time) // IDLE_GAP_DIVISOR
-        y, previous_time = HEADER_HEIGHT, self.start_time
+        y = HEADER_HEIGHT
+        previous_time = self.start_time
         for time, height, event in sorted(rows, key=lambda row: row[0]):
             if time - previous_time > max_gap:
                 self.breaks.append((time - previous_time, y + BREAK_HEIGHT * 0.6))
                 y += BREAK_HEIGHT
             y += height
-            self.event_y[event], previous_time = y, time
+            self.event_y[event] = y
+            previous_time = time
             self.times.append((time, y))
         return y
 
@@ -330,7 +342,8 @@ class _SpacetimePlot:
         }
 
     def _draw_header(self, selection: MessageSelection) -> None:
-        title, note = "Messages around the first error", "time runs downwards, not to scale"
+        title = "Messages around the first error"
+        note = "time runs downwards, not to scale"
         self._draw_text(MARGIN, 16, title, 11, weight="bold")
         x = MARGIN + measure_text(title, 11, "bold") + 14
         self._draw_text(
@@ -351,11 +364,13 @@ class _SpacetimePlot:
 
     def _draw_time_labels(self) -> None:
         """Write times in the left margin, and mark each long idle gap with its duration."""
-        last_text, free_y = "", 0.0
+        last_text = ""
+        free_y = 0.0
         for time, y in self.times:
             if (text := format_time(time)) != last_text and y >= free_y:
                 self._draw_text(MARGIN, y, text, 7.5, color=MUTED_COLOR)
-                last_text, free_y = text, y + 10
+                last_text = text
+                free_y = y + 10
         for time, y in self.breaks:
             self.axes.plot(
                 [MARGIN, RIGHT], [y, y], color=MUTED_COLOR, lw=0.8, ls=(0, (1, 3)), zorder=2
@@ -371,10 +386,8 @@ class _SpacetimePlot:
 
     def _draw_fault(self, index: int, fault: FaultInterval) -> None:
         """Draw a fault as a labeled band across all lifelines."""
-        top, end = (
-            self.event_y["fault", index] - TEXT_ROW_HEIGHT + 2,
-            self.event_y.get(("healed", index), self.bottom),
-        )
+        top = self.event_y["fault", index] - TEXT_ROW_HEIGHT + 2
+        end = self.event_y.get(("healed", index), self.bottom)
         self._draw_rectangle(
             (LEFT, RIGHT),
             (top, end),
@@ -395,11 +408,9 @@ class _SpacetimePlot:
 
     def _draw_operation(self, index: int, call: Call) -> None:
         """Draw an operation as a labeled bar on its client's lifeline."""
-        x, top, end = (
-            self.lifeline_x[_get_client_id(call)],
-            self.event_y["asked", index],
-            self.event_y["answered", index],
-        )
+        x = self.lifeline_x[_get_client_id(call)]
+        top = self.event_y["asked", index]
+        end = self.event_y["answered", index]
         edge_color, line_width = (RED, 2.0) if call is self.violating_call else (TEXT_COLOR, 0.8)
         end = self.bottom if call.completion is None else end
         color = OUTCOME_COLORS[call.outcome]
@@ -423,22 +434,19 @@ class _SpacetimePlot:
 
     def _draw_message(self, index: int, record: LoggedMessage) -> None:
         """Draw a message as an arrow, or as a short line that ends in a cross if it was lost."""
-        dest, x0, y0, y1 = (
-            record.message.dest,
-            self.lifeline_x[record.by],
-            self.event_y["sent", index],
-            self.event_y["ended", index],
-        )
+        dest = record.message.dest
+        x0 = self.lifeline_x[record.by]
+        y0 = self.event_y["sent", index]
+        y1 = self.event_y["ended", index]
         x1 = self.lifeline_x.get(
             dest, RIGHT if _lifeline_sort_key(dest) > _lifeline_sort_key(record.by) else LEFT
         )
-        direction, color, max_width = (
-            (1 if x1 >= x0 else -1),
-            TEXT_COLOR,
-            self.lifeline_spacing - 10,
-        )
+        direction = 1 if x1 >= x0 else -1
+        color = TEXT_COLOR
+        max_width = self.lifeline_spacing - 10
         if record.received is None:
-            x1, color = x0 + direction * self.lifeline_spacing * 0.6, RED
+            x1 = x0 + direction * self.lifeline_spacing * 0.6
+            color = RED
             self.axes.plot([x0, x1], [y0, y1], color=RED, lw=0.8, zorder=4)
             self._draw_cross(x1, y1)
         else:

@@ -21,11 +21,14 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.plots.canvas import measure_text
 
-MAX_LANES, MAX_OPS, MAX_COUNTEREXAMPLE_OPS = 11, 70, 12
+MAX_LANES = 11
+MAX_OPS = 70
+MAX_COUNTEREXAMPLE_OPS = 12
 BAR_FONT_SIZE = 9.0  # In points.
 _MIN_BAR_WIDTH = 4.0  # In points.
 MARK_LABEL_GAP = 6.0  # Points from the center of a mark to its label.
-WATCH_EVENT_MARK, SESSION_MARK = "event", "session"
+WATCH_EVENT_MARK = "event"
+SESSION_MARK = "session"
 MARK_COLORS = {WATCH_EVENT_MARK: "#7B3FB5", SESSION_MARK: "#1B2430"}
 MARKERS = {WATCH_EVENT_MARK: "D", SESSION_MARK: "|"}
 MARK_LABELS = {WATCH_EVENT_MARK: "watch event", SESSION_MARK: "session event"}
@@ -318,7 +321,8 @@ def build_marks(observations: Sequence[Op], calls: Sequence[Call]) -> list[Obser
     """
     times: dict[str, list[tuple[Nanos, int]]] = {}
     for call in calls:
-        completion, process = call.completion, call.invoke.process
+        completion = call.completion
+        process = call.invoke.process
         if completion is not None and completion.session is not UNSET and isinstance(process, int):
             times.setdefault(str(completion.session), []).append((call.invoke.time, process))
             times[str(completion.session)].append((completion.time, process))
@@ -388,7 +392,8 @@ def lay_out_marks(
     occupied = [(x - 3.0, x + 3.0) for x in xs]
     by_index: dict[int, MarkPlacement] = {}
     for i in sorted(range(len(marks)), key=lambda i: (marks[i].index not in highlighted, i)):
-        mark, x = marks[i], xs[i]
+        mark = marks[i]
+        x = xs[i]
         label_width = measure_text(
             mark.text, font_size, "bold" if mark.index in highlighted else "normal"
         )

@@ -34,7 +34,9 @@ from weaklink.systems.compose.logins import DatabaseLogin, list_logins
 from weaklink.systems.compose.servers import find_endpoint, find_project_logins
 from weaklink.systems.compose.system import ComposeSystem
 
-LOGIN_ATTEMPTS, LOGIN_TIMEOUT_S, LOGIN_RETRY_DELAY_S = 4, 10.0, 0.5
+LOGIN_ATTEMPTS = 4
+LOGIN_TIMEOUT_S = 10.0
+LOGIN_RETRY_DELAY_S = 0.5
 FIRST_EPHEMERAL_PORT = 32_768
 
 
@@ -88,7 +90,9 @@ class _ProjectInspector:
 
     def __init__(self, cluster: TrialCluster) -> None:
         assert isinstance(cluster.system, ComposeSystem)
-        self._cluster, self._network, self._model = cluster, cluster.network, cluster.system.model
+        self._cluster = cluster
+        self._network = cluster.network
+        self._model = cluster.system.model
         self._project = project = cluster.system.container_project
         self._nodes: dict[str, NodeId] = {}
         for node, container in project.containers.items():
@@ -112,7 +116,9 @@ class _ProjectInspector:
 
     def _is_proxy(self, name: str, services: Mapping[str, ObservedService]) -> bool:
         """Return whether a service's data is that of another one, as with a connection pooler."""
-        node, protocol, system = self._nodes[name], services[name].protocol, self._cluster.system
+        node = self._nodes[name]
+        protocol = services[name].protocol
+        system = self._cluster.system
         return protocol in DATABASE_PROTOCOLS and any(
             services[service].protocol == protocol
             and system.service_of(other) is not system.service_of(node)
@@ -125,10 +131,10 @@ class _ProjectInspector:
         node = self._nodes[name]
         if not self._cluster.is_running(node):
             return ObservedService(has_exited=True)
-        declared = [*self._project.ports[node].values()]
+        declared = list(self._project.ports[node].values())
         listening = await self._network.list_open_ports(node)
         ports = [it for it in declared if it in listening]
-        ports += sorted(it for it in listening - {*declared} if it < FIRST_EPHEMERAL_PORT)
+        ports += sorted(it for it in listening - set(declared) if it < FIRST_EPHEMERAL_PORT)
         if not ports:
             return ObservedService()
         addresses = (self._network.open_direct_relay(node, it) for it in ports)
@@ -171,7 +177,8 @@ class _ProjectInspector:
 
         The keys spell out only values from images, so that a plan has none from `.env`.
         """
-        model, service = self._model, self._model.services[name]
+        model = self._model
+        service = self._model.services[name]
         written = service.get("environment") or {}
 
         def get_url(added: Mapping[str, str], login: DatabaseLogin | None = None) -> str:

@@ -38,7 +38,8 @@ def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:
     from weaklink.workloads.application.users import loader
     from weaklink.workloads.application.users.runtime import UserCode
 
-    code, errors = UserCode(seed=plan.seed), list[OptionError]()
+    code = UserCode(seed=plan.seed)
+    errors = list[OptionError]()
     properties: list[PythonProperty] = []
     if plan.has_user_class:
         with collect_errors(errors, "workload"):

@@ -47,7 +47,9 @@ from weaklink.harness.store.node_logs import list_nodes_with_logs, read_node_log
 from weaklink.harness.store.run_result import COMPLETENESS_CHECK, EVIDENCE_CHECK
 
 # A workload that chooses its operations at random runs until each has worked, within these limits.
-MAX_RANDOM_OPS, RANDOM_OPS_TIME_LIMIT, RANDOM_OPS_INTERVAL = 200, 10 * SECOND, 25 * MS
+MAX_RANDOM_OPS = 200
+RANDOM_OPS_TIME_LIMIT = 10 * SECOND
+RANDOM_OPS_INTERVAL = 25 * MS
 LOG_TAIL_LINES = 10
 
 
@@ -109,7 +111,7 @@ def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep
     has_success = any(it.kind == "operation" and it.outcome == "ok" for it in steps)
     if not has_success or any(it.kind == "check" and it.outcome == Verdict.INVALID for it in steps):
         return
-    remaining = [*steps]
+    remaining = list(steps)
     while cause := next(filter(_needs_correction, remaining), None):
         group = [cause]
         for step in group:  # The list grows, so that indirect dependents are included.
@@ -151,7 +153,8 @@ def make_smoke_plan(built: BuiltPlan) -> Plan:
 def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
     """Execute a plan from `make_smoke_plan`. Nothing is saved."""
     built = build.build_plan(as_plan(runnable))
-    plan, events = built.plan, list[Op]()
+    plan = built.plan
+    events = list[Op]()
     secrets = SecretRedactor(plan)
 
     def record(op: Op) -> None:
@@ -171,10 +174,10 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
             ending = DriverResult({}, infrastructure_errors=[describe_exception(error)])
         log_tails = _read_log_tails(directory)
     errors = ending.infrastructure_errors
-    redacted = [*map(secrets.redact_op, events)]
-    steps = [*_list_steps(built, redacted, is_complete=not errors)]
+    redacted = list(map(secrets.redact_op, events))
+    steps = list(_list_steps(built, redacted, is_complete=not errors))
     if not errors:
-        steps = [*_apply_checkers(built, redacted, steps)]
+        steps = list(_apply_checkers(built, redacted, steps))
         steps += _list_gaps(plan, secrets.redact(ending.gaps))
     dependencies = _find_dependencies(built)
     steps = [replace(it, dependencies=dependencies.get((it.kind, it.name), ())) for it in steps]
@@ -245,7 +248,8 @@ def _list_steps(
                 "property", name, verdict, is_valid, detail, trace=trace, remedy=remedy
             )
             continue
-        rank, earlier = _rank_completion(op), operations.get(op.f)
+        rank = _rank_completion(op)
+        earlier = operations.get(op.f)
         if earlier and earlier[1].detail.startswith("not-sent"):  # It waited for the login.
             trace = (*earlier[1].trace, *trace)
         elif earlier and (earlier[0] > rank or earlier[0] == rank > 0):
@@ -279,7 +283,7 @@ def _apply_checkers(
     )
     evaluated = {step.name for step in steps if step.kind == "property"}
     properties = [prop.name for prop in built.properties if prop.name not in evaluated]
-    checks = [*built.workload.checkers]
+    checks = list(built.workload.checkers)
     if built.plan.has_custom_operations:
         checks = [OperationAssertionChecker.name, EVIDENCE_CHECK]
     checkers = build_checkers(built, reports_state=False)
@@ -362,7 +366,8 @@ def _describe_error(error: object) -> str:
 
 
 def _convert_result(kind: str, name: str, result: CheckResult) -> SmokeStep:
-    is_valid, detail = result.verdict == Verdict.VALID, result.summary or result.message or ""
+    is_valid = result.verdict == Verdict.VALID
+    detail = result.summary or result.message or ""
     remedy = "\n".join(list_remedies(result.findings, detail))
     return SmokeStep(kind, name, result.verdict, is_valid, detail, remedy=remedy)
 

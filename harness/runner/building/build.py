@@ -214,7 +214,9 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
     from weaklink.harness.runner.building.generators import build_generator
 
     built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
-    plan, system, workload = built.plan, built.system, built.workload
+    plan = built.plan
+    system = built.system
+    workload = built.workload
     faults = compose_packages(built.faults)
     online = build_online_checker(built)
     return RunnableTest(
@@ -231,7 +233,9 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
 def build_driver_config(built: BuiltPlan) -> DriverConfig:
     """Collect what a driver needs to run a plan."""
-    plan, system, workload = built.plan, built.system, built.workload
+    plan = built.plan
+    system = built.system
+    workload = built.workload
     cwd = str(plan.workload.options.get("cwd") or ".")
     config = DriverConfig(
         spec=built.spec,
@@ -273,7 +277,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
 
 def _list_step_faults(built: BuiltPlan) -> tuple[StepFault, ...]:
     faults = (getattr(package.nemesis, "step_fault", None) for package in built.faults)
-    return (*filter(None, faults),)
+    return tuple(filter(None, faults))
 
 
 def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:
@@ -281,7 +285,8 @@ def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:
     external = system if isinstance(system, ExternalSystem) else None
     started = [name for stage in external.startup_stages() for name in stage] if external else []
     service_of = {node: name for name, nodes in system.services.items() for node in nodes}
-    plan_rules, by_node = log_rules(plan), {}
+    plan_rules = log_rules(plan)
+    by_node = {}
     for node in dict.fromkeys((*all_node_ids(system), *started)):
         rules = plan_rules + plan_rules.services.get(service_of.get(node, node), LogRules())
         if external and rules.builtin_patterns:
@@ -302,10 +307,11 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
 
     recorded = find_declarations(history)
     names = plan.checkers if recorded.operations else (plan.workload.name, *plan.checkers)
-    if plugins := [*filter(is_import_path, names)]:
+    if plugins := list(filter(is_import_path, names)):
         message = f"{plugins[0]!r} is user code, which is imported only when the plan is run"
         _raise_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
-    system, workload = without_bug(plan.system), without_bug(plan.workload)
+    system = without_bug(plan.system)
+    workload = without_bug(plan.workload)
     plan = replace(plan, driver_options={}, system=system, workload=workload)
     builder = PlanBuilder(ResolvedPlan(plan, imports_plugins=False, recorded=recorded))
     _raise_errors(plan, builder.errors)

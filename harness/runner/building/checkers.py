@@ -34,7 +34,9 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
 
     `reports_state` says whether nodes report their final state, which the convergence check needs.
     """
-    plan, workload, nodes = built.plan, built.workload, built.nodes
+    plan = built.plan
+    workload = built.workload
+    nodes = built.nodes
     workload_checkers = workload.checkers
     if any(fault.name == "restore" for fault in plan.nemesis):
         reads_at_end = workload.final_generator is not None and not workload.supports_op_list

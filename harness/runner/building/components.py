@@ -322,7 +322,8 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     """
     if plan.has_user_class:
         return build_python_workload(plan, import_operations(plan))
-    name, options = plan.workload.name, plan.workload.options
+    name = plan.workload.name
+    options = plan.workload.options
     factories = workload_factories(effective_name(plan))
     if not is_import_path(name) and name not in factories:
         raise _unknown_name_error("workload", name, factories)
@@ -399,7 +400,8 @@ def build_noop_nemesis(
     from weaklink.nemesis.package import compose_packages
 
     nemesis: Any = compose_packages([]).nemesis
-    nemesis.disturbs, nemesis.required_actions = link_faults, actions
+    nemesis.disturbs = link_faults
+    nemesis.required_actions = actions
     return cast(Nemesis, nemesis)
 
 

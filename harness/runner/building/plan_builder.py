@@ -98,14 +98,15 @@ class PlanBuilder:
 
     def __init__(self, resolved: ResolvedPlan) -> None:
         self.plan = plan = resolved.plan
-        self.system, self._workload = resolved.valid_system, resolved.valid_workload
+        self.system = resolved.valid_system
+        self._workload = resolved.valid_workload
         self._resolved = resolved
         self._errors: list[OptionError] = []
         self._faults: list[NemesisPackage] = []
         self._properties: Sequence[Property] = ()
         self._checkers: dict[str, Checker] = {}
         self._build()
-        self.errors = locate_errors(plan, [*map(add_python_hint, self._errors)])
+        self.errors = locate_errors(plan, list(map(add_python_hint, self._errors)))
 
     def to_checkable_plan(self) -> CheckablePlan:
         """Return the plan with the workload, properties and checkers needed to check a history.
@@ -186,7 +187,7 @@ class PlanBuilder:
     ) -> None:
         """Record an error if the system or the driver does not support a fault of the plan."""
         plan = self.plan
-        errors = [*validation.check_fault(path, fault, package.nemesis, system)]
+        errors = list(validation.check_fault(path, fault, package.nemesis, system))
         self._errors += errors
         is_supported = all(error.code is not OptionCode.UNSUPPORTED for error in errors)
         if is_supported and (upgrade := fault.options.get("to")):
@@ -201,7 +202,8 @@ class PlanBuilder:
 
     def _build_properties(self, system: System | None) -> None:
         """Parse and validate the plan's `properties`, and add those written in Python."""
-        operations, login = None, None
+        operations = None
+        login = None
         with suppress(OptionErrors):  # They are reported for the workload.
             operations = parse_custom_operations(self.plan.workload.options)
             login = parse_login(self.plan.workload.options)
@@ -237,7 +239,7 @@ class PlanBuilder:
         written = self.plan.workload.options["operations"]
         errors = [
             *reject_expressions(("workload", "operations"), written, operations),
-            *reject_expressions(("properties",), [*self.plan.properties], operations),
+            *reject_expressions(("properties",), list(self.plan.properties), operations),
         ]
         paths = {error.path for error in errors}  # Other errors there are only consequences.
         self._errors = [error for error in self._errors if error.path not in paths] + errors

@@ -89,7 +89,8 @@ class ResolvedPlan:
         recorded: PythonDeclarations | None = None,
         system_only: bool = False,
     ) -> None:
-        self.plan, self.imports_plugins = plan, imports_plugins
+        self.plan = plan
+        self.imports_plugins = imports_plugins
         self.errors: list[OptionError] = []
         self.valid_system: System | None = None
         self.valid_workload: Workload | None = None
@@ -157,7 +158,8 @@ class ResolvedPlan:
         Each has its value before any overrides. The settings that the workload controls are
         omitted. So are names from an environment variable, because they may be part of a secret.
         """
-        plan, system = self.plan, self._effective
+        plan = self.plan
+        system = self._effective
         all_settings = find_settings(
             system.name, system.options, partial(components.system_defaults, plan)
         )
@@ -228,7 +230,8 @@ class ResolvedPlan:
 
     def _build_workload(self) -> None:
         if self.plan.has_user_class:
-            build_python, operations = components.build_python_workload, self.python.operations
+            build_python = components.build_python_workload
+            operations = self.python.operations
             workload = try_build(self.errors, ("workload",), build_python, self.plan, operations)
             self.valid_workload = workload if operations else None
         elif self.may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
@@ -261,7 +264,9 @@ class ResolvedPlan:
         forwarded = (
             workload.system_options.keys() - system_options.keys() if workload else set[str]()
         )
-        buildable, buildable_workload, unexplained = plan, workload, []
+        buildable = plan
+        buildable_workload = workload
+        unexplained = []
         for error in errors:
             key = error.path[0] if error.path else None
             if key in forwarded:
@@ -289,7 +294,7 @@ class ResolvedPlan:
         """Record errors for unknown settings or wrong types in the plan's `overrides` section."""
         plan = self.plan
         if plan.overrides and self.valid_workload:
-            errors = [*validation.check_overrides(plan, self.settings)]
+            errors = list(validation.check_overrides(plan, self.settings))
             paths = {error.path for error in errors}  # The system may have rejected them too.
             self.errors = [earlier for earlier in self.errors if earlier.path not in paths] + errors
 
@@ -343,7 +348,8 @@ def _workload_awaits_system(plan: Plan) -> bool:
     Some workloads are defined separately for each system. Such a workload cannot be looked up if
     the plan names an unknown system, for example because of a typo.
     """
-    system, workload = plan.system.name, plan.workload.name
+    system = plan.system.name
+    workload = plan.workload.name
     if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
         return False
     is_specific = any(workload in factories for factories in workloads.WORKLOADS_BY_SYSTEM.values())
@@ -362,7 +368,8 @@ def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
     A workload can pass options on to the system. If the system rejects such an option, the user
     must fix the workload, so the error should point there.
     """
-    key, system = error.path[0], plan.system.name
+    key = error.path[0]
+    system = plan.system.name
     path = ("workload", *error.path) if key in plan.workload.options else ("workload",)
     if error.code is OptionCode.UNKNOWN_KEY:
         message = f"the system {system!r} does not support `{key}`"

@@ -48,7 +48,8 @@ def effective_system(plan: Plan) -> ComponentSpec:
     Compared with the plan's `system`, `logs` sections are removed, and a single program or database
     may be wrapped in a `services` system.
     """
-    name, options = plan.system.name, plan.system.options
+    name = plan.system.name
+    options = plan.system.options
     for path, _ in _log_sections(plan.system):
         options = _without_path(options, path)
     if not runs_as_service(plan):
@@ -89,7 +90,8 @@ def log_rules(plan: Plan) -> LogRules:
     Raises:
         OptionErrors: If a section is invalid. The paths are relative to the system.
     """
-    combined, errors = plan.logs, list[OptionError]()
+    combined = plan.logs
+    errors = list[OptionError]()
     for path, data in _log_sections(plan.system):
         try:
             rules = LogRules() if data is None else convert_options(LogRules, data)
@@ -144,7 +146,8 @@ def _log_sections(system: ComponentSpec) -> Iterator[tuple[tuple[str, ...], Any]
 
 def _without_path(options: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
     """Return a copy of nested options without the key at `path`."""
-    first, rest = path[0], path[1:]
+    first = path[0]
+    rest = path[1:]
     if rest:
         return {**options, first: _without_path(options[first], rest)}
     return {key: value for key, value in options.items() if key != first}

@@ -95,7 +95,8 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         # An external system can implement the native operations instead of txn, so name those.
         if workload.native_operations and isinstance(system, ExternalSystem):
             missing = workload.native_operations - system.supports
-        supported, unsupported = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
+        supported = ", ".join(sorted(system.supports))
+        unsupported = ", ".join(sorted(missing))
         supported = supported or "only custom operations"
         message = f"{plan.system.name!r} does not support {unsupported}: it supports {supported}"
         for f in sorted(missing):
@@ -115,7 +116,8 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
             message = f"{problem}: add the placeholder to those requests, or set `keys: 1`"
             yield OptionError(("workload",), message, OptionCode.CONFLICT)
     # The workload's checkers rely on the options that it forwards, so the system must agree.
-    system_options, forwarded = (plan.system.options, workload.system_options)
+    system_options = plan.system.options
+    forwarded = workload.system_options
     for name, value in plan.workload.options.items():
         if name in forwarded and name in system_options and value != system_options[name]:
             message = (
@@ -179,10 +181,8 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
     if ops and len(ops) < len(plan.ops or ()):
         message = "either every entry must name its operation with `f`, or none may"
         yield OptionError(("ops",), message, OptionCode.CONFLICT)
-    op_names, nodes = (
-        workload.workload_operations or workload.required_operations,
-        all_node_ids(system) if system else (),
-    )
+    op_names = workload.workload_operations or workload.required_operations
+    nodes = all_node_ids(system) if system else ()
     is_built_in = not is_import_path(plan.workload.name) and plan.workload.name != OPERATIONS
     for index, op in ops.items():
         if op.f not in op_names:
@@ -252,7 +252,8 @@ def check_fault(
     `path` locates `fault` in the plan, and `nemesis` is the object that was built from it.
     """
     missing = sorted(nemesis.required_operations - system.supports)
-    shards, available_shards = fault.options.get("shards", 0), system.capabilities.shards
+    shards = fault.options.get("shards", 0)
+    available_shards = system.capabilities.shards
     # `_check_external_system` has a better message for `corrupt`.
     if missing and not (fault.name == "corrupt" and isinstance(system, ExternalSystem)):
         enabling_options = system.capabilities.enabling_options
@@ -279,7 +280,7 @@ def check_fault(
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
-    target_errors = [*_check_targets(path, fault, nemesis, system)]
+    target_errors = list(_check_targets(path, fault, nemesis, system))
     yield from target_errors
     if fault.name == CORRUPT_FILE and not (target_errors or fault.options.get("allow_outage")):
         from weaklink.nemesis.file_corruption import exceeds_minority
@@ -299,7 +300,8 @@ def _check_targets(
     from weaklink.nemesis import target
     from weaklink.nemesis.network import cuts_any_link
 
-    all_nodes, services = all_node_ids(system), system.services
+    all_nodes = all_node_ids(system)
+    services = system.services
     for end_path, end in target.names_with_paths(fault.options.get("links"), (*path, "links")):
         if end in ROLE_TARGETS and end not in system.roles:
             yield _make_role_error(end_path, repr(system.name), end, system.roles)
@@ -334,10 +336,13 @@ def _check_targets(
             (name_path for name_path, name in named_paths if name == qualified), (*path, option)
         )
         if service and service not in services:
-            message = f"there is no service {service!r}: {suggest_spelling(service, [*services])}"
+            message = (
+                f"there is no service {service!r}: {suggest_spelling(service, list(services))}"
+            )
             yield OptionError(target_path, message, OptionCode.UNKNOWN_NAME)
             continue
-        nodes, name = services[service] if service else system.nodes, repr(service or system.name)
+        nodes = services[service] if service else system.nodes
+        name = repr(service or system.name)
         owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
         if owner and Backup in nemesis.required_actions and not owner.implements(SupportsBackup):
             problem = f"{name} does not support backups"
@@ -417,7 +422,8 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
 
 def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     """Yield an error for each driver or fault that an external program or database cannot use."""
-    name, disk_backend = system.name, plan.driver_options.get("disk_backend")
+    name = system.name
+    disk_backend = plan.driver_options.get("disk_backend")
     if isinstance(system, SupportsContainers):
         yield from _check_containers(plan)
     elif plan.has_command and plan.driver.deterministic:
@@ -484,7 +490,7 @@ def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     if problem := _explain_no_relays(plan, system):
         message = f"in a live run, steps are observed by TCP relays, which {problem}"
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    names = [*(system.services or all_node_ids(system))]
+    names = list(system.services or all_node_ids(system))
     for path, fault, kind in _known_faults(plan):
         for key, special in (("sender", CLIENTS), ("receiver", DISK)) if kind == "step" else ():
             name = fault.options.get(key, special)

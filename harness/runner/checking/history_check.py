@@ -186,7 +186,9 @@ class HistoryCheck:
     report: HistoryReport
 
     def __init__(self, file: str, options: CheckOptions) -> None:
-        self._file, self._options, self._start = file, options, time.perf_counter()
+        self._file = file
+        self._options = options
+        self._start = time.perf_counter()
         self._node_failures: dict[str, CheckResult] = {}
         self.checker_name = ""
         limits = options.time_limit, options.memory_limit
@@ -258,7 +260,8 @@ class HistoryCheck:
             return run_within_limits(self._budget, render)
         except LimitExceeded as error:
             limit = error.finding
-        result, report = self.result, self.report
+        result = self.result
+        report = self.report
         detail = Detail.COUNTEREXAMPLE if result.anomalies else Detail.LINEARIZATION
         operations = f"the operations of the {detail}"
         if result.omitted_because is None:
@@ -333,7 +336,8 @@ class HistoryCheck:
             description = _describe_model_error(error, self._options.model)
             if description is None or isinstance(error, MemoryError):
                 raise
-            self.checker_name, message = "", f"the model raised an exception: {description}"
+            self.checker_name = ""
+            message = f"the model raised an exception: {description}"
             yield CheckResult.unknown(
                 FindingCode.MODEL_CRASHED.finding(message, exception=stable_exception_name(error))
             )
@@ -407,7 +411,8 @@ def check_etcd_report(
         raise UnreadableInputError(
             _report_unchecked(name, ETCD_MODEL, str(error), start)
         ) from error
-    data, op_count = dict(result.data), len(etcd_report.operations)
+    data = dict(result.data)
+    op_count = len(etcd_report.operations)
     violations = tuple(data.pop("violations", ()))
     report = HistoryReport(
         name,

@@ -84,7 +84,8 @@ def call_in_limited_process(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) 
 def _run_until_killed(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) -> list[int]:
     """Run the tasks in one process, and return the exit codes of those that it started."""
     exit_codes: list[int] = []
-    state, start = None, time.perf_counter()
+    state = None
+    start = time.perf_counter()
     with DescendantProcesses() as descendants:
         child = _CheckProcess(tasks, time_limit, descendants)
         try:
@@ -119,7 +120,8 @@ class _CheckProcess:
     def __init__(
         self, tasks: Sequence[LimitedTask[S]], time_limit: Nanos, descendants: DescendantProcesses
     ) -> None:
-        self._time_limit, self._descendants = time_limit, descendants
+        self._time_limit = time_limit
+        self._descendants = descendants
         self._kill_after = time_limit * (1 + WORKER_STOP_SHARE) + TIME_MARGIN + REPORTING_TIME
         self._exit_status: int | None = None
         self.is_over_limit = False
@@ -137,7 +139,8 @@ class _CheckProcess:
 
     def iter_messages(self) -> Iterator[tuple[int, Any]]:
         """Yield the child's messages until it exits, and enforce the limits meanwhile."""
-        cpu_start, wall_start = 0, time.monotonic_ns()
+        cpu_start = 0
+        wall_start = time.monotonic_ns()
         while True:
             if select.select([self._pipe], [], [], POLL_INTERVAL_S)[0]:
                 try:
@@ -146,7 +149,8 @@ class _CheckProcess:
                     return
                 yield kind, value
                 if kind == _RETURNED:
-                    cpu_start, wall_start = self._descendants.cpu_time(), time.monotonic_ns()
+                    cpu_start = self._descendants.cpu_time()
+                    wall_start = time.monotonic_ns()
                 with suppress(BrokenPipeError):
                     os.write(self._ack_fd, b"\n")
             elif self._reap(os.WNOHANG):  # A process that it forked keeps the pipe open.

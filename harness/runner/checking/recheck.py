@@ -147,7 +147,8 @@ def recheck_run(
 
 def _restore_result(saved: Mapping[str, Any]) -> CheckResult:
     """Convert a check's entry in results.json to its result before any gaps were applied."""
-    gaps, data = convert(saved.get("gaps", ()), tuple[Gap, ...]), saved.get("data") or {}
+    gaps = convert(saved.get("gaps", ()), tuple[Gap, ...])
+    data = saved.get("data") or {}
     findings = tuple(
         finding
         for finding in convert(saved.get("findings", ()), tuple[Finding, ...])
@@ -191,7 +192,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
     )
-    return [*dict.fromkeys((*rechecked.notes, *map(str, notes)))]
+    return list(dict.fromkeys((*rechecked.notes, *map(str, notes))))
 
 
 def _ensure_report_writable(run_dir: Path) -> None:

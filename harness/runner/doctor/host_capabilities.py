@@ -81,11 +81,9 @@ NAMESPACE_HINT = "see docs/reference/network.md for how to enable namespaces, wi
 IP = _apt_package("ip", "iproute2")
 NFT = _apt_package("nft", "nftables")
 SHIMS = _apt_package("shims", "gcc", "libc6-dev")
-DRIVERS_GROUP, FAULTS_GROUP, DATABASES_GROUP = (
-    "Drivers and hosts",
-    "Faults",
-    "Real databases",
-)
+DRIVERS_GROUP = "Drivers and hosts"
+FAULTS_GROUP = "Faults"
+DATABASES_GROUP = "Real databases"
 
 HOST_FEATURES = (
     HostFeature(DRIVERS_GROUP, "driver: sim", controller_only=True),

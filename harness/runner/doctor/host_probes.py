@@ -21,7 +21,8 @@ from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, Prob
 
 LOCAL_HOST = "this machine"
 # Placeholders that opening a remote host requires. No node is started.
-PROBE_NODE, PROBE_SYSTEM = ("n1", "toy")
+PROBE_NODE = "n1"
+PROBE_SYSTEM = "toy"
 
 
 def examine_host(host: str, ssh_options: SshOptions) -> tuple[ProbeResults, list[FeatureStatus]]:

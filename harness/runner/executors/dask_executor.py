@@ -158,14 +158,15 @@ def _distribute_tasks(
     time limit in seconds.
     """
     running: dict[Future, tuple[int, T]] = {}
-    pending, known_workers = enumerate(items), set[str]()
+    pending = enumerate(items)
+    known_workers = set[str]()
     no_workers_since: float | None = None
     try:
         while True:
             threads = _call_with_timeout(client, client.nthreads)
             if not threads.keys() <= known_workers:
                 _check_worker_versions(client)
-            known_workers = {*threads}
+            known_workers = set(threads)
             max_in_flight = jobs or 2 * sum(threads.values()) or 1
             for index, item in islice(pending, max(0, max_in_flight - len(running))):
                 future = client.submit(
@@ -188,7 +189,7 @@ def _distribute_tasks(
                     "check the workers' logs, and start one with `dask worker`"
                 )
             try:
-                wait([*running], WORKER_POLL_INTERVAL_S, "FIRST_COMPLETED")
+                wait(list(running), WORKER_POLL_INTERVAL_S, "FIRST_COMPLETED")
             except TimeoutError:
                 yield None
             for future in list(running):
@@ -196,7 +197,7 @@ def _distribute_tasks(
                     yield *running.pop(future), _unpack_result(payload)
     finally:
         with suppress(OSError):  # A lost scheduler must not hide an earlier error.
-            _call_with_timeout(client, client.cancel, [*running])
+            _call_with_timeout(client, client.cancel, list(running))
 
 
 def _check_worker_versions(client: Client) -> None:
@@ -338,7 +339,8 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
     """A Dask worker plugin that executes tasks in a pool of Weaklink subprocesses."""
 
     def __init__(self, archive: ssh_upload.CodeArchive) -> None:
-        self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
+        self._archive_name = archive.name
+        self._archive_data = archive.to_zip_bytes()
 
     async def setup(self, worker: Any) -> None:
         """Prepare this Dask worker to run the submitting machine's Weaklink code."""

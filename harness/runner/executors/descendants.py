@@ -40,7 +40,8 @@ class DescendantProcesses:
 
     def cpu_time(self) -> Nanos:
         """Return the CPU time of the processes, including the descendants that they waited for."""
-        ticks, pending = 0, self._list_new_children()
+        ticks = 0
+        pending = self._list_new_children()
         while pending:
             pid = pending.pop()
             with suppress(OSError):  # It has just exited.

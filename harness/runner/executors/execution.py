@@ -136,11 +136,9 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
         run_dir = path
 
     assert options.results_dir is not None
-    results_dir, command, known_signatures = (
-        options.results_dir,
-        options.command,
-        options.known_failures,
-    )
+    results_dir = options.results_dir
+    command = options.command
+    known_signatures = options.known_failures
     started = datetime.now().astimezone()
     try:
         return run_plan(runnable, replace(options, started=started, on_directory=on_directory))

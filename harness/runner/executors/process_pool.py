@@ -136,7 +136,8 @@ class _PoolWorker(Generic[T, R]):
         args = self._fn, child_end, dict(os.environ), LOGGER.level, is_quiet()
         self._process = context.Process(target=_worker_main, args=args, daemon=False)
         # Hide __main__, or the child would execute the user's script again.
-        main, sys.modules["__main__"] = sys.modules["__main__"], ModuleType("__main__")
+        main = sys.modules["__main__"]
+        sys.modules["__main__"] = ModuleType("__main__")
         try:
             with hash_seed.fix_hash_seed_for_children():  # This call may start the fork server.
                 self._process.start()

@@ -31,7 +31,8 @@ from weaklink.harness.store.node_logs import NODE_LOG_FILE, LogGrowthTracker, Lo
 
 MIN_POLL_INTERVAL = 5 * MS  # Raised to 1 ms per node in larger clusters.
 # Context of a forbidden line. More follows it, because that is where a stack trace is.
-CONTEXT_LINES_BEFORE, CONTEXT_LINES_AFTER = (5, 10)
+CONTEXT_LINES_BEFORE = 5
+CONTEXT_LINES_AFTER = 10
 MAX_LINE_LENGTH = 500  # Longer lines are truncated, in characters.
 # An assertion file up to this size is read from the start whenever it changes.
 MAX_REREAD_BYTES = 1 << 18
@@ -50,7 +51,9 @@ class LogMonitor:
     def __init__(
         self, interpreter: InterpreterPort, run_dir: Path, rules: Mapping[NodeId, LogRules]
     ) -> None:
-        self._interpreter, self._run_dir, self._rules = interpreter, run_dir, rules
+        self._interpreter = interpreter
+        self._run_dir = run_dir
+        self._rules = rules
         self._log_tracker = LogGrowthTracker(run_dir, rules)
         self._assertion_readers = [_AssertionReader(node, run_dir / node) for node in rules]
         self._poll_interval = max(MIN_POLL_INTERVAL, len(rules) * MS)
@@ -198,7 +201,8 @@ class _AssertionReader:
     """
 
     def __init__(self, node: NodeId, node_dir: Path) -> None:
-        self.node, self._node_dir = node, node_dir
+        self.node = node
+        self._node_dir = node_dir
         self.assertions: dict[tuple[str, str, bool | None], tuple[AssertionReport, Nanos]] = {}
         self.read_error = ""
         # By file name: size, modification time, and bytes consumed.

@@ -368,5 +368,6 @@ def is_in_results_directory(run_dir: Path) -> bool:
 
 def relative_to_cwd(path: Path) -> Path:
     """Resolve a path, and make it relative if it is under the working directory."""
-    real, cwd = path.resolve(), Path.cwd()
+    real = path.resolve()
+    cwd = Path.cwd()
     return real.relative_to(cwd) if real.is_relative_to(cwd) else real

@@ -41,7 +41,8 @@ def format_plan_schema() -> str:
 
 def _format_json(value: Any, indent: str = "") -> str:
     """Indent JSON, but keep short values on one line. The schema would be far longer otherwise."""
-    text, inner = json.dumps(value), indent + "  "
+    text = json.dumps(value)
+    inner = indent + "  "
     if len(text) <= _MAX_INLINE_LENGTH or not isinstance(value, (dict, list)):
         return text
     if isinstance(value, list):
@@ -200,7 +201,7 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
         "anyOf": [
             _has_key("properties", {"type": "array", "minItems": 1}),
             _has_key(
-                "workload", named({"enum": [*IMPLIED_WORKLOADS.values()]}, *IMPLIED_WORKLOADS)
+                "workload", named({"enum": list(IMPLIED_WORKLOADS.values())}, *IMPLIED_WORKLOADS)
             ),
         ],
     }

@@ -75,7 +75,8 @@ def publish_results(
         raise UserError(f"{results_dir}: no saved runs were found")
     if in_actions and not job.has_results:
         _replace_cached_junit_reports(results_dir, job)
-    links, errors = _links_from_environment(), []
+    links = _links_from_environment()
+    errors = []
     if job.has_results and (upload_images or file_issues):
         with closing(_GitHubClient()) as client:
             try:
@@ -98,7 +99,8 @@ def publish_results(
                 errors.append(f"Could not file issues, which requires `issues: write`: {error}")
         triage = load_triage(results_dir)
     write_index(results_dir, job)  # To add the issues, and because a killed search wrote none.
-    summary, output = text.format_job_summary(triage, links, errors, job), []
+    summary = text.format_job_summary(triage, links, errors, job)
+    output = []
     if path := os.environ.get("GITHUB_STEP_SUMMARY"):
         _append_job_summary(path, summary)
     else:

@@ -58,7 +58,7 @@ def write_reports(
     those of the runs as a whole.
     """
     if junit_path is not None:
-        tests = [*map(junit.make_gap_test, gaps)] if outcomes else []
+        tests = list(map(junit.make_gap_test, gaps)) if outcomes else []
         junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes, tests)
     if outcomes:
         stamp_workflow_run(results_dir)

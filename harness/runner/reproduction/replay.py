@@ -111,14 +111,13 @@ def compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
             EXIT_OK,
             f"not compared with the recording, because one of the runs has no {HISTORY_FILE}",
         )
-    recorded, replayed = (
-        safe_read_bytes(recorded_path),
-        safe_read_bytes(outcome.directory / HISTORY_FILE),
-    )
+    recorded = safe_read_bytes(recorded_path)
+    replayed = safe_read_bytes(outcome.directory / HISTORY_FILE)
     if recorded == replayed:
         line_count = recorded.count(b"\n")
         return EXIT_OK, f"identical to the recording ({line_count:,} lines)"
-    old_events, new_events = normalize_events(recorded), normalize_events(replayed)
+    old_events = normalize_events(recorded)
+    new_events = normalize_events(replayed)
     if (difference := find_first_difference(old_events, new_events)) is None:
         return (
             EXIT_OK,

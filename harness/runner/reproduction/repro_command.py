@@ -101,5 +101,6 @@ def executable_name() -> str:
     installed = os.path.realpath(shutil.which("weaklink") or "")
     if invoked_as.name != "weaklink" or os.path.realpath(invoked_as) == installed:
         return "weaklink"
-    path, cwd = invoked_as.absolute(), Path.cwd()
+    path = invoked_as.absolute()
+    cwd = Path.cwd()
     return str(path.relative_to(cwd) if path.is_relative_to(cwd) else path)

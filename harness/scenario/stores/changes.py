@@ -42,7 +42,8 @@ class TableComparer(Struct, frozen=True):
                 kind = self.insert_kind if growth > 0 else ChangeKind.DELETE
                 yield TableChange(TableKey(self.store, self.table, kind), abs(growth))
             return
-        removed, added = _subtract(before, after), _subtract(after, before)
+        removed = _subtract(before, after)
+        added = _subtract(after, before)
         keys = after.key_columns or before.key_columns
         pairs = _pair_by_key(removed, added, keys) if keys else self._pair_similar(removed, added)
         unpaired = defaultdict[ChangeKind, list[RowFields]](list)
@@ -71,15 +72,21 @@ class TableComparer(Struct, frozen=True):
         return self.formatter.format_row({it: columns[it] for it in names}, key)
 
     def _describe_update(self, old: RowFields, new: RowFields, key: str) -> RowChange:
-        old, new, times = self._flatten(old), self._flatten(new), self.formatter.times
-        before, after = {}, {}
+        old = self._flatten(old)
+        new = self._flatten(new)
+        times = self.formatter.times
+        before = {}
+        after = {}
         for column in {**new, **old}:
-            first, second = old.get(column), new.get(column)
+            first = old.get(column)
+            second = new.get(column)
             if first != second and (start := times.parse(first)) and (end := times.parse(second)):
                 if (shift := times.measure_shift(start, end)) is not None:
-                    first, second = 0, shift
+                    first = 0
+                    second = shift
             if first != second:
-                before[column], after[column] = first, second
+                before[column] = first
+                after[column] = second
         return replace(self._format(after, key), before=self._format(before).values)
 
     def _pair_similar(self, removed: list[RowFields], added: list[RowFields]) -> Iterator[_RowPair]:
@@ -130,7 +137,7 @@ def _group(
 def _pair_by_key(
     removed: Iterable[RowFields], added: Iterable[RowFields], keys: Sequence[str]
 ) -> Iterator[_RowPair]:
-    for olds, news in _group(removed, added, lambda row: [*map(row.get, keys)]):
+    for olds, news in _group(removed, added, lambda row: list(map(row.get, keys))):
         yield from zip_longest(olds, news)
 
 
@@ -145,5 +152,7 @@ def merge_changes(changes: Iterable[TableChange]) -> Effects:
         if len(rows) > _MAX_ROWS_WITH_WORDS:
             rows = [replace(row, words={}) for row in rows]
         rows.sort(key=lambda row: (len(row.key), row.key, repr(row)))
-        merged.append(TableChange(key, sum(it.count for it in group), (*rows[:MAX_RECORDED_ROWS],)))
+        merged.append(
+            TableChange(key, sum(it.count for it in group), tuple(rows[:MAX_RECORDED_ROWS]))
+        )
     return tuple(merged)

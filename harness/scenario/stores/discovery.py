@@ -43,9 +43,11 @@ def find_stores(
     cluster: ExternalCluster, redis_patterns: Sequence[str], rules: IgnoreRules
 ) -> StoreInventory:
     """Return the stores of an open cluster, without connecting to them."""
-    system, inventory = cluster.system, StoreInventory({}, redis_patterns)
+    system = cluster.system
+    inventory = StoreInventory({}, redis_patterns)
     for name, nodes in (system.services or {system.name: system.nodes}).items():
-        adapter, is_ignored = system.service_of(nodes[0]), partial(rules.is_ignored, name)
+        adapter = system.service_of(nodes[0])
+        is_ignored = partial(rules.is_ignored, name)
         url = _get_direct_url(cluster, nodes[0])
         is_program = isinstance(adapter, ProgramSystem) and not adapter.is_database
         if is_ignored("*"):  # The pattern is `service.*`.
@@ -57,10 +59,8 @@ def find_stores(
         elif not is_program or (url and not url.startswith("http")):
             for store, node in _name_stores(cluster, name, nodes).items():
                 if not rules.is_ignored(store, "*"):
-                    url, is_ignored = (
-                        _get_direct_url(cluster, node),
-                        partial(rules.is_ignored, store),
-                    )
+                    url = _get_direct_url(cluster, node)
+                    is_ignored = partial(rules.is_ignored, store)
                     inventory.services[store] = name
                     _add_server(inventory, store, url, is_ignored)
                     if _is_private_server(cluster, node, url):
@@ -96,7 +96,8 @@ def _is_private_server(cluster: ExternalCluster, node: NodeId, url: str) -> bool
 
 
 def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
-    adapter, address = cluster.system.service_of(node), cluster.network.direct_addresses.get(node)
+    adapter = cluster.system.service_of(node)
+    address = cluster.network.direct_addresses.get(node)
     return node_url(adapter, address) if address and "client" in address.ports else ""
 
 
@@ -108,7 +109,8 @@ async def inspect_containers(
         return stores
     from weaklink.harness.scenario.stores.volumes import describe_hidden_databases
 
-    durable, missed = [], []
+    durable = []
+    missed = []
     for name, nodes in cluster.system.services.items():
         if all([await _is_durable_redis(_get_direct_url(cluster, it)) for it in nodes]):
             durable.append(name)
@@ -125,7 +127,7 @@ async def inspect_containers(
     return replace(
         stores,
         unnamed=(*stores.unnamed, *unnamed),
-        durable=(*durable,),
+        durable=tuple(durable),
         failed=(*stores.failed, *missed),
     )
 
@@ -196,7 +198,8 @@ def _list_local_sources(
     cluster: ExternalCluster, programs: Mapping[str, Sequence[NodeId]]
 ) -> Iterator[tuple[str, SqliteSource]]:
     """Yield the directories of each service. One that is shared belongs to the first service."""
-    hosts, owners = cluster.hosts, dict[str, str]()
+    hosts = cluster.hosts
+    owners = dict[str, str]()
     for name, nodes in programs.items():
         for node in nodes:
             directory = Path(cluster.get_node_directory(node)).resolve()
@@ -206,4 +209,4 @@ def _list_local_sources(
     for name in programs:
         roots = [path for path, owner in owners.items() if owner == name]
         uses_timestamps = hosts.capabilities.exposes_file_metadata
-        yield name, LocalSqliteSource(roots, [*owners], uses_timestamps)
+        yield name, LocalSqliteSource(roots, list(owners), uses_timestamps)

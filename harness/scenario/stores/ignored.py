@@ -21,7 +21,7 @@ class IgnoreRules:
         parts = [table] if _is_route(table) else table.split(".")
         tables = [".".join(parts[start:]) for start in range(len(parts))]
         # An object's members are ignored with it.
-        columns = [*accumulate(column.split("."), "{}.{}".format)] if column else []
+        columns = list(accumulate(column.split("."), "{}.{}".format)) if column else []
         matched = {it for it in self._patterns if _matches(it, store, tables, columns)}
         self._matched |= matched
         return bool(matched)

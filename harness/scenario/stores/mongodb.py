@@ -50,7 +50,8 @@ class MongoReader:
 
     def __init__(self, url: str, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
-        self._url, self._is_ignored = url, is_ignored
+        self._url = url
+        self._is_ignored = is_ignored
         self._prefix = f"{unquote(urlsplit(url).path[1:])}."
         self._client: Any = None
         self._versions: Mapping[str, object] | None = None  # By namespace.
@@ -90,7 +91,9 @@ class MongoReader:
 
     async def _list_collections(self) -> AsyncIterator[tuple[str, object]]:
         """Yield each namespace with its UUID, which reveals a replacement by a rename."""
-        for database in sorted({*await self._client.list_database_names()} - {*_SYSTEM_DATABASES}):
+        for database in sorted(
+            set(await self._client.list_database_names()) - set(_SYSTEM_DATABASES)
+        ):
             async for entry in await self._client[database].list_collections():
                 if entry["type"] != "view" and not entry["name"].startswith("system."):
                     yield f"{database}.{entry['name']}", entry["info"].get("uuid")
@@ -106,7 +109,9 @@ class MongoReader:
         return tables
 
     async def close(self) -> None:
-        client, self._client, self._versions = self._client, None, None
+        client = self._client
+        self._client = None
+        self._versions = None
         if client is not None:
             await client.close()
 
@@ -122,7 +127,8 @@ async def _read_collection(collection: Any, previous: TableContents) -> TableCon
 
 
 async def _fetch_documents(collection: Any) -> list[bytes] | None:
-    rows, size = [], 0
+    rows = []
+    size = 0
     async with collection.find() as cursor:
         async for document in cursor:
             rows.append(bytes(document.raw))
@@ -141,7 +147,7 @@ def _simplify(value: Any) -> Any:
         case dict():
             return {name: _simplify(it) for name, it in value.items()}
         case list():
-            return [*map(_simplify, value)]
+            return list(map(_simplify, value))
         case bson.Decimal128():
             return value.to_decimal()
         case bson.Int64():

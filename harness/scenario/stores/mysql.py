@@ -33,7 +33,8 @@ from weaklink.harness.scenario.stores.tables import (
 )
 
 _LOGIN_ERRORS = (1044, 1045, 1049, 1130, 1698)
-_PRIVILEGE_ERRORS, _UNKNOWN_NAME_ERRORS = (1044, 1142), (1049, 1146)
+_PRIVILEGE_ERRORS = (1044, 1142)
+_UNKNOWN_NAME_ERRORS = (1049, 1146)
 _LIMITED_LOGIN = (
     "the server may hide tables from its login, which lacks `SELECT ON *.*`; grant that, or give "
     "the service a login as root"
@@ -87,7 +88,8 @@ class MySqlReader:
     def __init__(self, url: str, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
         # The URL's query has options for the application's client library.
-        self._url, self._is_ignored = urlsplit(url)._replace(query=""), is_ignored
+        self._url = urlsplit(url)._replace(query="")
+        self._is_ignored = is_ignored
         self._session: MySqlSession | None = None
         self._own_counters = Counter[str]()
         self._version: Mapping[str, int] | None = None
@@ -152,7 +154,9 @@ class MySqlReader:
                 primary = tuple(it for it in columns if columns[it] == "PRI")
                 unique = tuple(it for it in columns if columns[it] == "UNI")
                 source = f"{_quote(database)}.{_quote(table)}"
-                definitions[TableId(name)] = _Definition(source, (*columns,), primary or unique[:1])
+                definitions[TableId(name)] = _Definition(
+                    source, tuple(columns), primary or unique[:1]
+                )
         return definitions
 
     async def _read_tables(self, session: MySqlSession) -> StoreTables:
@@ -166,8 +170,10 @@ class MySqlReader:
     async def _read_table(
         self, session: MySqlSession, table: TableId, summary: Sequence[int]
     ) -> TableContents:
-        definition, previous = self._definitions[table], self._tables.get(table, EMPTY_TABLE)
-        (count, size, _), version = summary, (definition, summary)
+        definition = self._definitions[table]
+        previous = self._tables.get(table, EMPTY_TABLE)
+        (count, size, _) = summary
+        version = (definition, summary)
         if not count:
             return EMPTY_TABLE
         if count > MAX_TABLE_ROWS or size > MAX_TABLE_BYTES:

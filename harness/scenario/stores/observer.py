@@ -50,7 +50,8 @@ class StoreObserver:
     """
 
     def __init__(self, inventory: StoreInventory, rules: IgnoreRules, started_s: float = 0) -> None:
-        self._inventory, self._rules = inventory, rules
+        self._inventory = inventory
+        self._rules = rules
         self._start = started_s or time.time()
         self._lock = asyncio.Lock()
         self._latest: dict[str, StoreTables] = {}
@@ -75,12 +76,12 @@ class StoreObserver:
         embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
         return StoreCoverage(
             observed,
-            (*self._list_omissions(),),
+            tuple(self._list_omissions()),
             tuple((services.get(name, name), redact(reason)) for name, reason in failed),
-            (*embedded,),
-            (*sorted(self._oversized),),
+            tuple(embedded),
+            tuple(sorted(self._oversized)),
             opaque=tuple(it for it in self._inventory.http_services if it not in observed),
-            programs=(*self._inventory.programs,),
+            programs=tuple(self._inventory.programs),
         )
 
     def _list_omissions(self) -> Iterator[str]:
@@ -101,7 +102,8 @@ class StoreObserver:
             return StoreSnapshot(time.time(), dict(self._latest), counters)
 
     async def _read_store(self, name: str, reader: StoreReader) -> None:
-        start, timeout_s = time.monotonic(), self._timeouts_s.get(name, FIRST_READ_TIMEOUT_S)
+        start = time.monotonic()
+        timeout_s = self._timeouts_s.get(name, FIRST_READ_TIMEOUT_S)
         try:
             async with asyncio.timeout(timeout_s):
                 try:
@@ -172,9 +174,11 @@ class StoreObserver:
     ) -> Iterator[TableChange]:
         kind = ChangeKind.INSERT
         if isinstance(reader := self._inventory.readers[store], StubReader):
-            kind, after = ChangeKind.CALL, reader.drop_repeats(before, after)
+            kind = ChangeKind.CALL
+            after = reader.drop_repeats(before, after)
         for table in {**before, **after}:
-            old, new = before.get(table, EMPTY_TABLE), after.get(table, EMPTY_TABLE)
+            old = before.get(table, EMPTY_TABLE)
+            new = after.get(table, EMPTY_TABLE)
             if old is not new:
                 is_ignored = partial(self._rules.is_ignored, store, table.name)
                 comparer = TableComparer(store, table.name, formatter, is_ignored, kind)

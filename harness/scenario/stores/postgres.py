@@ -81,7 +81,8 @@ class PostgresReader:
 
     def __init__(self, url: str, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
-        self._url, self._is_ignored = url, is_ignored
+        self._url = url
+        self._is_ignored = is_ignored
         self._connections: dict[str, Any] = {}  # By database. That of the URL is "".
         self._initial_databases: Sequence[str] = ()
         self._tables: StoreTables = {}
@@ -97,7 +98,8 @@ class PostgresReader:
                 tables |= await self._read_database(database)
                 if database not in self._initial_databases:  # It would block DROP DATABASE.
                     await self._connections.pop(database).close()
-            self._tables, self._version = tables, version
+            self._tables = tables
+            self._version = version
         return self._tables
 
     async def advance_sequences(self, count: int) -> None:

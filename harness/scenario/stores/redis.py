@@ -87,7 +87,7 @@ class RedisReader:
         node = NodeAddress("", parts.hostname or "", {"client": parts.port or 6379})
         self._client = RedisTemplateClient(RedisClientFactory({}), node)
         self._patterns = [it for it in patterns if not is_ignored(it)]
-        self.unmatched = {*self._patterns}
+        self.unmatched = set(self._patterns)
         self._version: list[str] = []
         self._tables: StoreTables = {}
 
@@ -174,7 +174,7 @@ def _decode(row: Sequence[tuple[str, str]]) -> RowFields:
     texts = dict(row)
     secret = {"value"} if is_secret_field(texts.get("member", "")) else set()
     if any(map(is_secret_field, re.split(r"[\W_]", texts["name"]) + texts["name"].split(":"))):
-        secret = {*texts}
+        secret = set(texts)
     return {
         "secret_" * (column in secret) + column: json.loads(it) if _NUMBER.fullmatch(it) else it
         for column, it in row

@@ -117,7 +117,8 @@ class SqliteReader:
 
     def __init__(self, source: SqliteSource, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
-        self._source, self._is_ignored = source, is_ignored
+        self._source = source
+        self._is_ignored = is_ignored
         self.counters: Mapping[str, CommitCounter] = {}
         self._versions: Mapping[str, str] = {}
         self._tables: StoreTables = {}
@@ -133,7 +134,9 @@ class SqliteReader:
                 async with self._source.copy(path) as copy:
                     counters[path] = _read_commit_counter(copy, versions[path])
                     tables |= self._read_file(path, copy)
-            self._tables, self._versions, self.counters = tables, versions, counters
+            self._tables = tables
+            self._versions = versions
+            self.counters = counters
         return self._tables
 
     def _read_file(self, path: str, copy: str) -> StoreTables:

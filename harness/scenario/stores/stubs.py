@@ -26,7 +26,9 @@ class StubReader:
 
     def __init__(self, service: str, calls: Sequence[StubCall], is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
-        self._service, self._calls, self._is_ignored = service, calls, is_ignored
+        self._service = service
+        self._calls = calls
+        self._is_ignored = is_ignored
         self._tables: StoreTables = {}
         self._position = 0
 
@@ -62,7 +64,7 @@ class StubReader:
         for index in indexes:
             call = self._calls[index]
             first = firsts.setdefault(repr((call.method, call.query, call.text)), index)
-        repeats = {*indexes} - {*firsts.values()}
+        repeats = set(indexes) - set(firsts.values())
         return repeats if first == max(firsts.values()) else repeats - {indexes[-1]}
 
     def _decode(self, index: int) -> RowFields:

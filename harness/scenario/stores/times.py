@@ -15,7 +15,9 @@ from weaklink.harness.contracts.effects import CURRENT_TIME
 PAST_TIME = "<past>"
 ISO_TIME = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d([.,]\d+)?)?( ?[+-]\d\d(:?\d\d)?|Z)?)?")
 _WHOLE_TIME = re.compile(rf"({ISO_TIME.pattern})( [A-Z]{{3,4}}( m=\S+)?)?")  # Go adds a suffix.
-_MINUTE, _HOUR, _DAY = 60, 3600, 86400
+_MINUTE = 60
+_HOUR = 3600
+_DAY = 86400
 # A fault delays a write by minutes, and a short timeout expires while the effects are watched.
 # Smaller offsets therefore cannot be told from the current time.
 _MARGIN_S = 40 * _MINUTE

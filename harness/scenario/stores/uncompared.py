@@ -27,7 +27,9 @@ class UncomparedDataMonitor:
     """
 
     def __init__(self, hosts: HostGroup, inventory: StoreInventory, rules: IgnoreRules) -> None:
-        self._hosts, self._inventory, self._rules = hosts, inventory, rules
+        self._hosts = hosts
+        self._inventory = inventory
+        self._rules = rules
         self._servers: set[str] = set()
         self._files: dict[str, tuple[str, ...]] = {}
 
@@ -55,4 +57,4 @@ class UncomparedDataMonitor:
                     self._files[name] = files
 
     def extend_coverage(self, stores: StoreCoverage) -> StoreCoverage:
-        return replace(stores, unnamed=(*sorted(self._servers),), written_files=self._files)
+        return replace(stores, unnamed=tuple(sorted(self._servers)), written_files=self._files)

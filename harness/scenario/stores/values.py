@@ -21,8 +21,10 @@ from weaklink.harness.scenario.stores.tables import RowFields
 from weaklink.harness.scenario.stores.times import ISO_TIME, TimeFrame
 
 # A plain digest would allow guessing, and a salted one would differ between the runs of a sweep.
-HIDDEN_VALUE, LONG_HIDDEN_VALUE = "<secret>", "<long secret>"
-MAX_TEXT_LENGTH, MAX_WORDS = 80, 1000
+HIDDEN_VALUE = "<secret>"
+LONG_HIDDEN_VALUE = "<long secret>"
+MAX_TEXT_LENGTH = 80
+MAX_WORDS = 1000
 _LONG_SECRET_LENGTH = 16
 _MAX_DEPTH = 5
 _PSEUDONYM = re.compile(r"<secret-[\d.]+>")
@@ -86,7 +88,8 @@ class ValueFormatter(Struct, frozen=True):
         """Return the short values of a row, with the words that these omit."""
         row = RowChange({}, key=key, words={})
         for column, value in columns.items():
-            name, masked = self._clean(column), self._mask(column, value, _MAX_DEPTH)
+            name = self._clean(column)
+            masked = self._mask(column, value, _MAX_DEPTH)
             if isinstance(masked, list | dict):
                 masked = json.dumps(masked, sort_keys=True, ensure_ascii=False)
             row.values[name] = _shorten(masked) if isinstance(masked, str) else masked

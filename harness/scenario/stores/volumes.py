@@ -22,7 +22,9 @@ class VolumeSqliteSource:
     """The `SqliteSource` of a service in containers. The paths are the storage helper's."""
 
     def __init__(self, project: EngineProject, roots: list[str], excluded: list[str]) -> None:
-        self._project, self._roots, self._excluded = project, roots, excluded
+        self._project = project
+        self._roots = roots
+        self._excluded = excluded
 
     async def find_versions(self) -> Mapping[str, str]:
         helper = await run_in_thread(self._project.get_storage_helper)
@@ -62,7 +64,7 @@ def list_volume_sources(
             owners.setdefault(path, name)
     for name in services:
         if roots := [path for path, owner in owners.items() if owner == name]:
-            yield name, VolumeSqliteSource(hosts.project, roots, [*owners])
+            yield name, VolumeSqliteSource(hosts.project, roots, list(owners))
 
 
 async def describe_hidden_databases(hosts: HostGroup, node: NodeId, age_s: float) -> list[str]:

@@ -68,7 +68,8 @@ SIM_STRATEGY_WEIGHTS = {
 # The fraction of simulated runs that end with one long fault, during which progress is required.
 LIVENESS_PHASE_PROBABILITY = 0.1
 # Each base plan gets KEEP_BASE once in this many rounds.
-KEEP_BASE_PERIOD, SIM_KEEP_BASE_PERIOD = 4, 20
+KEEP_BASE_PERIOD = 4
+SIM_KEEP_BASE_PERIOD = 20
 FULL_ROUND_PERIOD = 3
 ROUNDS_PER_ORDER = FULL_ROUND_PERIOD * SIM_KEEP_BASE_PERIOD
 # The fraction of process-sim runs that delay threads and messages to search for schedules.
@@ -204,7 +205,7 @@ def _choose_strategy(base: Plan, current: ResolvedPlan, turn: int, rng: Random) 
     if turn % (KEEP_BASE_PERIOD if needs_base else SIM_KEEP_BASE_PERIOD) == 0:
         return FuzzStrategy.KEEP_BASE
     weights = SIM_STRATEGY_WEIGHTS if is_sim else PROCESS_STRATEGY_WEIGHTS
-    return rng.choice([*Counter(weights).elements()])
+    return rng.choice(list(Counter(weights).elements()))
 
 
 def _keep_base_faults(

@@ -66,7 +66,7 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
                 )
         elif isinstance(value, int) and value >= MIN_FUZZED_THRESHOLD:
             counts[name] = value
-    originals = sorted({*counts.values()})
+    originals = sorted(set(counts.values()))
     lowered = sorted(
         rng.choice([low for low in LOW_THRESHOLDS if low < value]) for value in originals
     )
@@ -90,7 +90,8 @@ def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, Setting
     {'--lease-ms': 616}
     """
     durations = _select_durations(settings)
-    order, max_growth = sorted({*durations.values()}), MAX_DURATION_GROWTH * rng.uniform(0.3, 1)
+    order = sorted(set(durations.values()))
+    max_growth = MAX_DURATION_GROWTH * rng.uniform(0.3, 1)
     growth = {
         name: max_growth * order.index(time) / max(1, len(order) - 1)
         for name, time in durations.items()
@@ -125,7 +126,8 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
     clients receive responses after a fault.
     """
     durations = _select_durations(settings)
-    anchor, attraction = log_uniform(rng, *COMMON_DURATION_RANGE), rng.uniform(0.2, 0.8)
+    anchor = log_uniform(rng, *COMMON_DURATION_RANGE)
+    attraction = rng.uniform(0.2, 0.8)
     new = {
         name: time * (anchor / time) ** attraction * log_uniform(rng, 0.7, 1.4)
         for name, time in durations.items()
@@ -134,7 +136,7 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
         longest = max(durations, key=durations.__getitem__)
         new[longest] = durations[longest]
     if len(durations) > 1 and rng.random() < ADJACENT_DURATIONS_PROBABILITY:
-        name, other = rng.sample([*durations], 2)
+        name, other = rng.sample(list(durations), 2)
         adjacent = new[other] * rng.choice((0.5, 1, 1, 2)) * rng.uniform(0.9, 1.1)
         if 0.2 * durations[name] <= adjacent <= max(SECOND, durations[name]):
             new[name] = adjacent

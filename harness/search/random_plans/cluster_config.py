@@ -54,7 +54,8 @@ def _vary_node_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) 
     plan = current.plan
     system = current.system
     if not isinstance(system, ExternalSystem) and can_resize_cluster(plan):
-        replicas, shards = rng.choice(REPLICA_COUNTS), system.capabilities.shards or 1
+        replicas = rng.choice(REPLICA_COUNTS)
+        shards = system.capabilities.shards or 1
         if shards > 1:
             return try_changes(current, nodes=rng.randint(shards + 1, shards * MAX_SHARD_REPLICAS))
         return try_changes(current, nodes=replicas)
@@ -111,7 +112,8 @@ def _vary_durations(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -
     systems get only small changes.
     """
     plan = current.plan
-    system, settings = plan.system.name, current.settings
+    system = plan.system.name
+    settings = current.settings
     is_bundled = not (isinstance(current.system, ExternalSystem) or is_import_path(system))
     if not is_bundled or not plan.driver.deterministic:
         return _add_overrides(current, boundary_values.perturb_durations(settings, rng))
@@ -206,7 +208,7 @@ def _vary_system_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
         is_set = name in plan.system.options or name in workload.system_options
         if rng.random() < (0.25 if is_set else 0.8):  # The plan was written for its own options.
             donors = [other.system.options for other in (same_checkers if is_set else plans)]
-            donor = rng.choice([*{repr(it.get(name)): it for it in donors}.values()])
+            donor = rng.choice(list({repr(it.get(name)): it for it in donors}.values()))
             current = _copy_system_option(current, name, donor)
             plan = current.plan
     return current
@@ -259,7 +261,8 @@ def _watch_for_stale_reads(current: ResolvedPlan, rng: Random) -> ResolvedPlan:
     """Return the plan with readers at the faulty nodes, and many writers of their key elsewhere."""
     if not current.system.capabilities.reads_anywhere or current.plan.ops:
         return current
-    pinned, concurrency = PinnedClients(rng.choice((4, 8))), max(current.plan.concurrency, 30)
+    pinned = PinnedClients(rng.choice((4, 8)))
+    concurrency = max(current.plan.concurrency, 30)
     return _set_workload_option(current, "keys", 1, pinned_clients=pinned, concurrency=concurrency)
 
 

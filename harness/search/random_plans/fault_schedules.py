@@ -73,7 +73,9 @@ def _list_targets(system: System) -> list[str]:
 def _list_links(steps: Sequence[StepEvent]) -> list[tuple[str, str]]:
     """Return the pairs of services between which there was traffic."""
     links = {(event.step.sender, event.step.receiver) for event in steps}
-    return sorted(link for link in links if {CLIENTS, DISK}.isdisjoint(link) and len({*link}) == 2)
+    return sorted(
+        link for link in links if {CLIENTS, DISK}.isdisjoint(link) and len(set(link)) == 2
+    )
 
 
 def _select_active_targets(
@@ -82,7 +84,7 @@ def _select_active_targets(
     """Return the targets that belong to a service that sent or received a request."""
     active = {name for event in steps for name in (event.step.sender, event.step.receiver)}
     active |= {node for name in active for node in system.services.get(name, ())}
-    return [it for it in targets if it.partition(".")[0] in active] or [*targets]
+    return [it for it in targets if it.partition(".")[0] in active] or list(targets)
 
 
 class FaultSampler:
@@ -105,7 +107,8 @@ class FaultSampler:
         that had traffic, and start at a step instead of at a log line or a file change.
         """
         self._plan = plan = resolved.plan
-        self._resolved, self._rng = resolved, rng
+        self._resolved = resolved
+        self._rng = rng
         self._system = system = resolved.system
         self._is_live = not plan.driver.deterministic
         self._duration_range_ms = FAULT_DURATIONS_MS[resolved.driver]
@@ -113,7 +116,8 @@ class FaultSampler:
         self._system_durations_ms = [time / MS for time in times]
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
-        self._targets, self._links = _list_targets(system), _list_links(steps)
+        self._targets = _list_targets(system)
+        self._links = _list_links(steps)
         self._step_cases: Sequence[sweep_cases.SweepCase] = ()
         if steps:
             assert isinstance(system, ExternalSystem)
@@ -124,10 +128,8 @@ class FaultSampler:
             self._step_cases = sweep_cases.list_cases(
                 steps, targets, sweep_cases.DEFAULT_TIME_LIMIT, depth=2
             )
-        self._focus_target, self._focus_probability = (
-            rng.choice(self._targets),
-            rng.choice((0.3, 0.9)),
-        )
+        self._focus_target = rng.choice(self._targets)
+        self._focus_probability = rng.choice((0.3, 0.9))
         self._single_target = self._focus_target if len(system.services) > 1 else "one"
         base_faults = [fault for other in plans for fault in other.nemesis]
         tolerated = find_tolerated_faults(system, base_faults)
@@ -151,7 +153,8 @@ class FaultSampler:
 
         A copied fault usually gets a new schedule.
         """
-        rng, kind = self._rng, self._rng.choice(self._kinds)
+        rng = self._rng
+        kind = self._rng.choice(self._kinds)
         if kind == "step" and self._step_cases:
             return self._sample_step_fault()
         if kind == "kill" and rng.random() < 0.2:
@@ -209,10 +212,11 @@ class FaultSampler:
 
         Clients can still reach a partitioned node.
         """
-        rng, system = self._rng, self._system
+        rng = self._rng
+        system = self._system
         if "partition" not in self._kinds:
             return self.sample_any()
-        leader_roles = sorted(system.roles & {*LEADING_ROLES})
+        leader_roles = sorted(system.roles & set(LEADING_ROLES))
         kind = "pause" if "pause" in self._kinds and rng.random() < 0.15 else "partition"
         targets = rng.choice(
             [
@@ -244,7 +248,8 @@ class FaultSampler:
 
         If kills are not allowed for this system, another random fault is returned.
         """
-        rng, (low, high) = self._rng, self._duration_range_ms
+        rng = self._rng
+        (low, high) = self._duration_range_ms
         if self._step_cases:
             return self._sample_step_fault()
         if "kill" not in self._kinds:
@@ -276,7 +281,8 @@ class FaultSampler:
 
     def _sample_standard_fault(self, name: str) -> ComponentSpec:
         """Sample the targets, options and schedule of a built-in fault such as "kill"."""
-        rng, system = self._rng, self._system
+        rng = self._rng
+        system = self._system
         services = sorted(system.services)
         counts = () if len(services) > 1 else ("one", "minority", "majority", "all")
         is_focused = rng.random() < self._focus_probability
@@ -285,13 +291,13 @@ class FaultSampler:
         if counts and not is_focused and rng.random() < 0.5:  # Each injection picks one of the two.
             options["targets"] = {ONE_OF: rng.sample([*sorted(system.roles), *counts], 2)}
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
-            link = [*rng.choice(self._links)] if self._links else rng.sample(services, 2)
+            link = list(rng.choice(self._links)) if self._links else rng.sample(services, 2)
             return ComponentSpec(name, {"links": [link]} | self._sample_schedule())
         if name == "partition":
             if targets == "all" or rng.random() < (0.2 if is_focused else 0.6):
                 # Each injection picks one.
                 grudges = [_sample_grudge(system, rng) for _ in range(5)]
-                with_role = [[[role, "one"]] for role in sorted(system.roles & {*LEADING_ROLES})]
+                with_role = [[[role, "one"]] for role in sorted(system.roles & set(LEADING_ROLES))]
                 choices = (*WEIGHTED_PARTITION_SHAPES, *with_role, grudges[0], grudges, grudges)
                 options["targets"] = to_explicit_form(rng.choice(choices))
             options["clients"] = rng.random() < 0.2
@@ -319,11 +325,9 @@ class FaultSampler:
 
     def _sample_packet_options(self) -> dict[str, Any]:
         """Sample the options of a packet fault: delay, loss, late duplicates, or all three."""
-        rng, delay, duplicate_delay = (
-            self._rng,
-            self._sample_duration_ms(1, 1000),
-            self._sample_duration_ms(1, 3000),
-        )
+        rng = self._rng
+        delay = self._sample_duration_ms(1, 1000)
+        duplicate_delay = self._sample_duration_ms(1, 3000)
         effects: list[dict[str, Any]] = [
             self._sample_delay(delay),
             self._sample_loss(),
@@ -339,7 +343,8 @@ class FaultSampler:
 
     def _sample_schedule(self) -> dict[str, Any]:
         """Sample a fault's schedule: random intervals, fixed times, or a trigger."""
-        rng, duration_ms = self._rng, self._sample_duration_ms(*self._duration_range_ms)
+        rng = self._rng
+        duration_ms = self._sample_duration_ms(*self._duration_range_ms)
         mode = rng.choice(("interval", "at") if self._step_cases else ("interval", "at", "trigger"))
         if mode == "at" and self._last_fixed_schedule and rng.random() < 0.6:
             start, end, every = self._last_fixed_schedule
@@ -369,7 +374,8 @@ class FaultSampler:
 
     def _sample_trigger(self, duration_ms: float) -> dict[str, Any]:
         """Sample options that start a fault on a node event and end it `duration_ms` later."""
-        rng, system = self._rng, self._system
+        rng = self._rng
+        system = self._system
         fsync_time = parse_duration(
             self._plan.driver_options.get("fsync", serialize_duration(SimOptions().fsync))
         )
@@ -412,5 +418,6 @@ def _sample_grudge(system: System, rng: Random) -> str | dict[str, list[str]]:
     rng.shuffle(nodes)
     middle = rng.randrange(1, len(nodes))
     end = rng.choice((len(nodes), rng.randrange(middle, len(nodes)) + 1))
-    left, right = nodes[:middle], nodes[middle:end]
+    left = nodes[:middle]
+    right = nodes[middle:end]
     return dict.fromkeys(left, right) | (dict.fromkeys(right, left) if rng.random() < 0.7 else {})

@@ -29,7 +29,8 @@ from weaklink.nemesis.target import to_explicit_form
 
 MAX_EPISODES = 12
 MAX_FAILOVERS = 60  # Per run.
-FAILOVER_RANGE_MS, DEFAULT_FAILOVER_MS = (20, 1600), 300
+FAILOVER_RANGE_MS = (20, 1600)
+DEFAULT_FAILOVER_MS = 300
 LATE_DUPLICATES_PROBABILITY = 0.6
 EARLY_START_PROBABILITY = 0.15
 EXTRA_FAULT_PROBABILITY = 0.25
@@ -48,7 +49,8 @@ class FollowUpSampler:
         self, resolved: ResolvedPlan, rng: Random, reconfigurations: Sequence[ComponentSpec] = ()
     ) -> None:
         self._system = system = resolved.system
-        self._time_limit, self._rng = resolved.plan.time_limit / MS, rng
+        self._time_limit = resolved.plan.time_limit / MS
+        self._rng = rng
         self._leaders = list_leading_roles(system)
         # A system may be slower than its settings suggest, so a long run has longer faults.
         self._failover = max(estimate_failover_ms(resolved), self._time_limit / MAX_FAILOVERS)
@@ -111,7 +113,8 @@ class FollowUpSampler:
 
     def sample_episodes(self) -> list[ComponentSpec]:
         """Return the faults of as many episodes as fit in the plan's time limit."""
-        rng, failover = self._rng, self._failover
+        rng = self._rng
+        failover = self._failover
         scenarios = [
             self._lose_successor,
             self._lose_others_on_return,
@@ -125,7 +128,8 @@ class FollowUpSampler:
             *[self._interrupt_reconfiguration] * (2 if self._reconfigurations else 0),
         ]
         rng.shuffle(scenarios)
-        faults, self._start = list[ComponentSpec](), self._sample_start()
+        faults = list[ComponentSpec]()
+        self._start = self._sample_start()
         rest = rng.choice((0.5, 1, 1, 3))  # A long rest lets sessions and other timers expire.
         for episode in range(MAX_EPISODES):
             # Election timeouts are usually randomized up to twice their setting.
@@ -138,7 +142,8 @@ class FollowUpSampler:
 
     def sample_churn(self) -> list[ComponentSpec]:
         """Return faults that recur about as often as the cluster can recover from them."""
-        rng, leaders = self._rng, self._leaders
+        rng = self._rng
+        leaders = self._leaders
         candidates = [  # Each with its probability.
             (0.7, self._repeat("partition", self._list_partitions(), (1.2, 3.5))),
             (0.4, self._repeat("partition", leaders or ["one"], (1.5, 3))),
@@ -175,7 +180,8 @@ class FollowUpSampler:
         return ComponentSpec("kill", {"trigger": trigger, "duration": downtime})
 
     def _strike_on_any_event(self) -> ComponentSpec:
-        rng, failover = self._rng, self._failover
+        rng = self._rng
+        failover = self._failover
         options = {
             "trigger": rng.choice(candidate_triggers(self._system)),
             "duration": format_ms(failover * rng.choice((0.05, 2))),
@@ -221,7 +227,8 @@ class FollowUpSampler:
         rng = self._rng
         duration = self._failover * log_uniform(rng, 0.3, 3)
         lag = self._failover * log_uniform(rng, 0.003, 0.3) * rng.choice((-1, 1, 1))
-        kind, targets = rng.choice(("partition", "kill")), rng.choice([*self._leaders, "one"])
+        kind = rng.choice(("partition", "kill"))
+        targets = rng.choice([*self._leaders, "one"])
         return [
             self._reconfigure(at=self._start, duration=duration),
             self._at(rng.choice((0, duration)) + lag, kind, targets, self._outage),
@@ -243,7 +250,8 @@ class FollowUpSampler:
 
     def _disconnect_clients(self) -> list[ComponentSpec]:
         """Cut the clients' links to some nodes, for about as long as one of the timeouts."""
-        rng, nodes = self._rng, self._system.nodes
+        rng = self._rng
+        nodes = self._system.nodes
         links = [[CLIENTS, node] for node in rng.sample(nodes, rng.randint(1, len(nodes)))]
         duration = boundary_values.sample_near_boundary(self._timeouts, 100, 3000, rng)
         schedule = {"at": format_ms(self._start), "duration": format_ms(duration)}
@@ -282,7 +290,8 @@ class FollowUpSampler:
     def _lose_source_of_recovery(self) -> list[ComponentSpec]:
         """Take away the nodes from which another has begun to catch up."""
         rng = self._rng
-        kind, targets = rng.choice(("partition", "kill")), rng.choice([*self._leaders, "majority"])
+        kind = rng.choice(("partition", "kill"))
+        targets = rng.choice([*self._leaders, "majority"])
         return [self._lose_one_node(), self._during_recovery(kind, targets, self._outage)]
 
     def _restart_leader(self) -> list[ComponentSpec]:
@@ -296,7 +305,8 @@ class FollowUpSampler:
         Slow links prolong each phase of a protocol. Late duplicates carry a message across one or
         two elections, without blocking progress as holding the only copy would.
         """
-        rng, effects = self._rng, list[dict[str, Any]]()
+        rng = self._rng
+        effects = list[dict[str, Any]]()
         if targets := rng.choice(("one", "all", "all", "all", "")):
             delay = self._failover * log_uniform(rng, 0.01, 0.2) * (2 if targets == "one" else 1)
             latency = dict.fromkeys(("delay", "jitter"), format_ms(max(1, delay)))

@@ -26,7 +26,8 @@ FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failov
 MIN_TIME_LIMIT = 3 * SECOND
 # A few runs keep the base plan's size, for bugs that need a long log or many clients in turn.
 LONG_RUN_PROBABILITY = 0.04
-MAX_EVENTS, LONG_RUN_MAX_EVENTS = 15_000, 60_000
+MAX_EVENTS = 15_000
+LONG_RUN_MAX_EVENTS = 60_000
 
 
 def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -> ResolvedPlan:

@@ -189,7 +189,8 @@ class LaggingRegister:
 
 @pytest.mark.parametrize(("is_stale", "verdict"), [(False, "valid"), (True, "invalid")])
 def test_threads_record_a_history(is_stale: bool, verdict: str) -> None:
-    history, store = weaklink.HistoryRecorder(), LaggingRegister(is_stale)
+    history = weaklink.HistoryRecorder()
+    store = LaggingRegister(is_stale)
 
     def client(first: int) -> None:
         for value in range(first, first + 20):
@@ -244,7 +245,8 @@ def test_read_without_recorded_value_raises_and_is_not_a_null_read() -> None:
 
 @pytest.mark.parametrize("is_stale", [False, True])
 def test_recorded_value_is_unaffected_by_later_mutation(is_stale: bool) -> None:
-    history, replica = weaklink.HistoryRecorder(), set[int]()
+    history = weaklink.HistoryRecorder()
+    replica = set[int]()
     for element in range(2):
         with history.op("add", element):
             if not is_stale:

@@ -109,13 +109,13 @@ def test_invalid_argument_is_rejected_before_the_first_event(
 
 
 def test_closing_a_search_stops_its_workers_and_saves_its_results() -> None:
-    other_processes = {*multiprocessing.active_children()}
+    other_processes = set(multiprocessing.active_children())
     search = chaos.chaos_search(["good.yaml"], OPTIONS)
     next(event for event in search if isinstance(event, weaklink.RunFinished))
-    assert len({*multiprocessing.active_children()} - other_processes) == 2
+    assert len(set(multiprocessing.active_children()) - other_processes) == 2
     search.close()
 
-    assert {*multiprocessing.active_children()} <= other_processes
+    assert set(multiprocessing.active_children()) <= other_processes
     assert load_triage(Path("results")).sessions[0].passed == 1
     assert ElementTree.parse("junit.xml").getroot().get("tests") == "1"
 

@@ -97,7 +97,9 @@ def test_every_plan_runs_before_shrinking_starts(capsys: Output) -> None:
 
 def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each fake run fails with a new signature, and each shrink uses its whole time limit."""
-    now, shrink_times_s, runs = [0.0], [], count()
+    now = [0.0]
+    shrink_times_s = []
+    runs = count()
     first = run_catching_errors(
         load_plan(Path("split.yaml")), RunOptions(results_dir=Path("results"), command="")
     )
@@ -191,7 +193,7 @@ def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.Monke
     (failure,) = load_known_failures().values()
     assert failure["count"] > 1
     (example,) = failure["examples"]
-    assert [*Path("results/good").glob("2*/plan.yaml")] == [Path("results", example["plan"])]
+    assert list(Path("results/good").glob("2*/plan.yaml")) == [Path("results", example["plan"])]
 
 
 PLAN_WITH_BATCH_FLAG = """\
@@ -233,7 +235,8 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
     )
 
     def fake_execute(results: Path, retention: Retention, task: campaign.RunTask) -> RunResult:
-        now, plan = datetime.now().astimezone(), task.plan
+        now = datetime.now().astimezone()
+        plan = task.plan
         errored = error_result(
             plan, now, None, task.command, error.with_context(log_path=f"{plan.seed}/node.log")
         )

@@ -101,7 +101,8 @@ class CompletedCommand(NamedTuple):
 @pytest.fixture(scope="module")
 def sample_runs(tmp_path_factory: pytest.TempPathFactory) -> CompletedCommand:
     """Produce a failing and a passing run once per module, because rendering them is slow."""
-    cwd, out = tmp_path_factory.mktemp("made"), io.StringIO()
+    cwd = tmp_path_factory.mktemp("made")
+    out = io.StringIO()
     args = ["run", "plans/split.yaml", "toy", "--seed", "1", "--set", "system.timeout=500ms"]
     with contextlib.chdir(cwd), contextlib.redirect_stdout(out):
         write_plans()
@@ -330,7 +331,8 @@ def test_run_without_plots_says_how_to_plot_it(
     sample_runs: CompletedCommand, passing_run: Path
 ) -> None:
     assert {path.name for path in passing_run.iterdir()} == SAVED_FILES | {"report.html"}
-    command, page = f"weaklink report {passing_run}", passing_run / "report.html"
+    command = f"weaklink report {passing_run}"
+    page = passing_run / "report.html"
     assert f"Report:    {page}" in sample_runs.stdout
     assert command in page.read_text()
     assert "<img" not in page.read_text() and "<figure" not in page.read_text()
@@ -586,7 +588,7 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     assert first.count("Reproduce:") == second.count("Reproduce:") == 1
     assert "\n  History:   Seen in 1 run in the latest session, and in 2 since " in second
     assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1" in first
-    assert len([*Path("results/split").glob("2*/history.jsonl")]) == 2
+    assert len(list(Path("results/split").glob("2*/history.jsonl"))) == 2
 
 
 def test_chaos_discards_passing_runs(capsys: Output) -> None:

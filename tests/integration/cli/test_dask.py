@@ -274,13 +274,15 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
 ) -> None:
     Path("begun").mkdir()
     started_dir = Path("begun").absolute()
-    before = {*dask.directory.rglob("weaklink-*")}  # Left by a worker that an earlier test killed.
+    before = set(
+        dask.directory.rglob("weaklink-*")
+    )  # Left by a worker that an earlier test killed.
     results = map_on_cluster(dask.address, user_module.handle, [str(started_dir), "a"], 0)
     assert next(results) == (1, "a", "A")
     while not os.listdir(started_dir):
         time.sleep(0.01)
     results.close()
-    assert {*dask.directory.rglob("weaklink-*")} <= before
+    assert set(dask.directory.rglob("weaklink-*")) <= before
 
 
 # A client that submits one blocking task and waits until it is killed.

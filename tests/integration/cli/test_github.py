@@ -39,7 +39,8 @@ from weaklink.harness.report import github as report
 from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.triage import load_triage
 
-RESULTS, SUMMARY = Path("results"), Path("summary.md")
+RESULTS = Path("results")
+SUMMARY = Path("summary.md")
 # `write_campaign` takes times in hours since START.
 NOW_HOURS = (datetime.now(UTC) - START).total_seconds() / 3600
 PNG = b"\x89PNG\r\n\x1a\n a picture"
@@ -64,7 +65,8 @@ class FakeGitHub(HTTPServer):
 
     def respond(self, path: str, query: dict[str, list[str]], payload: Any) -> tuple[int, Any]:
         if payload is None:
-            size, page = int(query["per_page"][0]), int(query["page"][0])
+            size = int(query["per_page"][0])
+            page = int(query["page"][0])
             matching = [issue for issue in self.issues if issue["state"] == query["state"][0]]
             return 200, matching[size * (page - 1) : size * page]
         if ("issues" if path == "issues" else "contents") not in self.permissions:
@@ -99,8 +101,10 @@ class _GitHubRequestHandler(BaseHTTPRequestHandler):
     server: FakeGitHub
 
     def do_GET(self) -> None:
-        url, body = urlsplit(self.path), self.rfile.read(int(self.headers["Content-Length"] or 0))
-        status, response = 401, {"message": "Bad credentials"}
+        url = urlsplit(self.path)
+        body = self.rfile.read(int(self.headers["Content-Length"] or 0))
+        status = 401
+        response = {"message": "Bad credentials"}
         if self.headers["Authorization"] == "Bearer ghs_token":
             path = url.path.removeprefix("/repos/me/store/")
             status, response = self.server.respond(
@@ -242,7 +246,9 @@ class FakeActionsRunner:
     """
 
     def __init__(self, directory: Path, repository: Path, github: FakeGitHub) -> None:
-        self._directory, self._repository, self._github = directory, repository, github
+        self._directory = directory
+        self._repository = repository
+        self._github = github
         self._caches: dict[str, Path] = {}
         self.job_count = 0
         (directory / "bin").mkdir(parents=True)
@@ -252,7 +258,8 @@ class FakeActionsRunner:
         """Run the job, and return the exit code of each executed step by name."""
         self.job_count += 1
         self.job_dir = self._directory / str(self.job_count)
-        self.log, codes = "", {}
+        self.log = ""
+        codes = {}
         (self.job_dir / "work").mkdir(parents=True)
         workflow = yaml.safe_load((self._repository / ".github/workflows/weaklink.yml").read_text())
         self._context = {f"env.{name}": value for name, value in workflow["env"].items()}
@@ -276,7 +283,8 @@ class FakeActionsRunner:
         return re.sub(r"\$\{\{ (.*?) \}\}", lambda match: self._context[match[1]], str(value))
 
     def _run_step(self, step: dict[str, Any]) -> int:
-        workspace, inputs = self.job_dir / "work", step.get("with", {})
+        workspace = self.job_dir / "work"
+        inputs = step.get("with", {})
         if "run" in step:
             environment = self._environment | step.get("env", {})
             command = ["bash", "-e", "-c", step["run"]]
@@ -347,7 +355,7 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
         and "\n::error title=New" in runner.log
     )
     plots = {path.read_bytes() for path in runner.job_dir.glob("artifact/*/*/anomalies/*.png")}
-    assert github.fetch_images(summary) and {*github.fetch_images(summary)} <= plots
+    assert github.fetch_images(summary) and set(github.fetch_images(summary)) <= plots
     issues = len(github.issues)
     assert issues and github.fetch_images(github.issues[0]["body"])
     assert "## The operations that contradict each other" in github.issues[0]["body"]

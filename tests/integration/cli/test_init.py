@@ -21,7 +21,8 @@ from weaklink.harness.runner.plans import plan_loader
 
 NOTES = ROOT / "docs/examples/notes-openapi.yaml"
 COMMAND = [sys.executable, "server.py", "{address}", "{client}"]
-TEXT, INTEGER = {"type": "string"}, {"type": "integer"}
+TEXT = {"type": "string"}
+INTEGER = {"type": "integer"}
 SERVER = """
 import json, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -69,7 +70,7 @@ def make_operation(sent: Mapping[str, Any] | None = None, **received: Any) -> di
     """Return an operation that requires the fields `sent`, and responds with `received`."""
 
     def to_content(fields: Mapping[str, Any]) -> dict[str, Any]:
-        schema = {"type": "object", "properties": fields, "required": [*fields]}
+        schema = {"type": "object", "properties": fields, "required": list(fields)}
         return {"content": {"application/json": {"schema": schema}}}
 
     response = {"description": "", **(to_content(received) if received else {})}
@@ -163,7 +164,7 @@ def test_record_is_read_by_an_identifier_of_the_right_type(
 def test_resource_that_needs_unknown_values_is_commented_out(sent: dict[str, Any] | None) -> None:
     hooks = make_resource("/hooks", make_operation(sent, id=INTEGER))
     plan = generate_plan(make_document(hooks | TEAMS))
-    assert [*plan["workload"]["operations"]] == ["create_team", "read_team"]
+    assert list(plan["workload"]["operations"]) == ["create_team", "read_team"]
     assert "# create_hook: " in Path("plan.yaml").read_text()
 
 
@@ -273,7 +274,7 @@ def test_fallback_enables_only_harmless_operations_that_can_succeed() -> None:
         "/old": {"get": describe("", 200) | {"deprecated": True}},
         "/events": {"post": describe("", 200, sent=body), "get": describe("", 200)},
     }
-    assert [*generate_operations(paths)] == ["post_events", "get_events"]
+    assert list(generate_operations(paths)) == ["post_events", "get_events"]
 
 
 def test_document_with_only_destructive_operations_is_rejected() -> None:
@@ -316,7 +317,7 @@ def test_own_identifier_is_unique_but_a_foreign_one_is_blank() -> None:
 @pytest.mark.parametrize("path", ["/api_keys", "/user/accessTokens", "/sessions"])
 def test_credentials_are_not_an_enabled_resource(path: str) -> None:
     paths = make_resource(path, TEAMS["/teams"]["post"]) | TEAMS
-    assert [*generate_operations(paths)] == ["create_team", "read_team"]
+    assert list(generate_operations(paths)) == ["create_team", "read_team"]
 
 
 def test_listed_blank_is_a_whole_sentence(capsys: pytest.CaptureFixture[str]) -> None:
@@ -363,15 +364,13 @@ def test_smoke_run_says_what_to_remove_if_one_resource_fails() -> None:
 
 
 def test_smoke_run_does_not_blame_the_plan_for_a_violation_or_a_crash() -> None:
-    works, fails = (
-        SmokeStep("operation", "a", "ok", True),
-        SmokeStep("operation", "b", "fail", False),
+    works = SmokeStep("operation", "a", "ok", True)
+    fails = SmokeStep("operation", "b", "fail", False)
+    assert list(format_advice([works, fails]))
+    assert not list(format_advice([works, SmokeStep("property", "c", "invalid", False)]))
+    assert not list(
+        format_advice([works, fails, SmokeStep("check", "node-crashes", "invalid", False)])
     )
-    assert [*format_advice([works, fails])]
-    assert not [*format_advice([works, SmokeStep("property", "c", "invalid", False)])]
-    assert not [
-        *format_advice([works, fails, SmokeStep("check", "node-crashes", "invalid", False)])
-    ]
 
 
 @pytest.mark.parametrize(("argument", "key"), [("{data}", "services"), ("{peers}", "client")])

@@ -138,7 +138,8 @@ assert weaklink.check(sys.argv[1], "register").verdict == "invalid"
 def test_wheel_works_in_project_with_clashing_package_names(native: str, tmp_path: Path) -> None:
     pip = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(tmp_path), str(ROOT)]
     subprocess.run(pip, check=True, env={**os.environ, "WEAKLINK_NATIVE": native})
-    site, project = tmp_path / "site", tmp_path / "project"
+    site = tmp_path / "site"
+    project = tmp_path / "project"
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(site)
     assert {path.name for path in site.iterdir() if path.suffix != ".dist-info"} == {"weaklink"}

@@ -63,7 +63,8 @@ def list_plan_files(search: str) -> list[Path]:
 
 def follow_links(start: Path) -> set[Path]:
     """Return the paths that a page refers to, directly or through other pages."""
-    reached, pages = {start}, [start]
+    reached = {start}
+    pages = [start]
     while pages:
         page = pages.pop()
         for link in re.findall(r'(?:href|src)="([^"]*)"', page.read_text()):
@@ -115,7 +116,8 @@ def test_results_are_always_uploaded(job: str) -> None:
 def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    workspace, artifact = tmp_path / "workspace", tmp_path.resolve() / "artifact"
+    workspace = tmp_path / "workspace"
+    artifact = tmp_path.resolve() / "artifact"
     workspace.mkdir()
     with monkeypatch.context() as patch:
         patch.chdir(workspace)

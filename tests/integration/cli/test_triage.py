@@ -72,7 +72,9 @@ BUGS = {  # Each with a part of its signature.
     "ack-skips": "craq-log-divergence",
     "move-forgets-requests": "craq-migration-mismatch",
 }
-ONGOING_BUGS, FIXED_BUG, LATE_BUG = [*BUGS][:3], "ack-skips", "move-forgets-requests"
+ONGOING_BUGS = list(BUGS)[:3]
+FIXED_BUG = "ack-skips"
+LATE_BUG = "move-forgets-requests"
 BUGS_PER_SESSION = ([*ONGOING_BUGS, FIXED_BUG], ONGOING_BUGS, [*ONGOING_BUGS, LATE_BUG])
 
 
@@ -94,7 +96,8 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     # A fake clock and fixed seeds give the same runs on every machine.
-    clock_ticks, seeds = count(), count(0, 1000)
+    clock_ticks = count()
+    seeds = count(0, 1000)
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 40)
     monkeypatch.setattr("weaklink.harness.search.campaign.time", clock)
     monkeypatch.setattr("secrets.randbelow", lambda _: next(seeds))

@@ -240,9 +240,9 @@ def test_run_on_full_disk_is_checked_from_in_memory_history(
 
 def test_node_crash_on_full_disk_is_reported_as_disk_full(project_dir: Path) -> None:
     run_dir = RunDirectory(project_dir)
-    clean_ending, crashed_ending = (
-        DriverResult({}),
-        DriverResult({}, node_failures=(ErrorInfo(ErrorCode.NODE_CRASHED, "n1 crashed"),)),
+    clean_ending = DriverResult({})
+    crashed_ending = DriverResult(
+        {}, node_failures=(ErrorInfo(ErrorCode.NODE_CRASHED, "n1 crashed"),)
     )
     assert not disk_full_error(run_dir, crashed_ending)
     # This file is written only after the run.

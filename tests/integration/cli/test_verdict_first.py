@@ -278,7 +278,8 @@ def test_verdict_reaches_a_pipe_before_the_explanation_starts() -> None:
 def test_run_and_recheck_print_their_status_before_explaining(
     hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    real_spent, printed = budget.TimeBudget.spent, []
+    real_spent = budget.TimeBudget.spent
+    printed = []
 
     def record_output_and_hang(*_: object) -> None:
         printed.append(capsys.readouterr().out)

@@ -37,7 +37,8 @@ def watch(sock: socket.socket, mode: str) -> None:
 def serve(caller: socket.socket) -> None:
     if not (request := caller.recv(4096)):
         return
-    mode, sock = request.split()[1].decode()[1:], caller
+    mode = request.split()[1].decode()[1:]
+    sock = caller
     try:
         if url := sys.argv[2:] and urlsplit(sys.argv[2]):
             sock = socket.create_connection((url.hostname, url.port))

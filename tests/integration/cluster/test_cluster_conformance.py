@@ -104,8 +104,10 @@ def test_http_fault_affects_only_matching_requests(cluster: Cluster) -> None:
 
 
 def test_stub_records_calls_from_the_test_and_from_services(cluster: Cluster) -> None:
-    before, started = len(cluster.stub("payments").calls), cluster.now
-    url, headers = cluster.url("payments") + "/charges", {"Idempotency-Key": "shared"}
+    before = len(cluster.stub("payments").calls)
+    started = cluster.now
+    url = cluster.url("payments") + "/charges"
+    headers = {"Idempotency-Key": "shared"}
     response = http.post(url, json={"order": 7}, headers=headers)
     assert http.get(cluster.url("api2") + "/charge/shared").text == response.text
     first, second = cluster.stub("payments").calls[before:]
@@ -202,4 +204,4 @@ def test_paused_node_can_be_killed(cluster: Cluster) -> None:
 @pytest.mark.parametrize("name", ["kill", "pause", "partition", "delay", "heal", "run"])
 def test_simulation_has_the_same_methods(name: str) -> None:
     parameters = (inspect.signature(getattr(cls, name)).parameters for cls in (Cluster, Simulation))
-    assert [*next(parameters)] == [*next(parameters)]
+    assert list(next(parameters)) == list(next(parameters))

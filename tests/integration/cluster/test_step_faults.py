@@ -47,7 +47,8 @@ def post(cluster: Cluster, path: str) -> str:
 def test_effect_is_what_the_program_observes(
     cluster: Cluster, options: dict[str, Any], path: str, response: str, charges: int, restarts: int
 ) -> None:
-    starts, calls = cluster.logs("api").count("started"), len(cluster.stub("pay").calls)
+    starts = cluster.logs("api").count("started")
+    calls = len(cluster.stub("pay").calls)
     with cluster.step_fault("api", "pay", "POST /charges", **options) as fault:
         assert post(cluster, path) == response
     assert fault.evidence["requests"] == 1

@@ -18,7 +18,8 @@ from pathlib import Path
 
 import trustme
 
-CONFIG, CONTEXT_KEY = Path("docker-config").absolute(), hashlib.sha256(b"front").hexdigest()
+CONFIG = Path("docker-config").absolute()
+CONTEXT_KEY = hashlib.sha256(b"front").hexdigest()
 
 
 async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -29,7 +30,8 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 
 async def serve_tls(socket_path: str) -> str:
-    authority, directory = trustme.CA(), CONFIG / "contexts/tls" / CONTEXT_KEY / "docker"
+    authority = trustme.CA()
+    directory = CONFIG / "contexts/tls" / CONTEXT_KEY / "docker"
     client = authority.issue_cert("client")
     directory.mkdir(parents=True)
     authority.cert_pem.write_to_path(directory / "ca.pem")
@@ -49,7 +51,8 @@ async def serve_tls(socket_path: str) -> str:
 
 def serve_ssh(socket_path: str) -> str:
     """Put an `ssh` on the PATH that starts an sshd for each connection."""
-    key, wrapper = CONFIG / "key", CONFIG / "ssh"
+    key = CONFIG / "key"
+    wrapper = CONFIG / "ssh"
     subprocess.run(["ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", key], check=True)
     server = f"{shutil.which('sshd')} -i -f /dev/null -h {key} -oStrictModes=no"
     wrapper.write_text(

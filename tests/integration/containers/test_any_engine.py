@@ -141,7 +141,7 @@ def test_lost_helper_is_an_error_instead_of_a_verdict(engine: EngineSession) -> 
 def test_only_the_leftovers_of_a_dead_run_are_removed(engine: EngineSession) -> None:
     engine.write_files(PROJECT)
     living = start_long_run(engine, "living")
-    containers = {*engine.client.containers.list()}
+    containers = set(engine.client.containers.list())
     dying = start_long_run(engine, "dying")
     processes = psutil.Process(dying.pid).children(recursive=True)
     for signum in (signal.SIGSTOP, signal.SIGKILL):
@@ -155,7 +155,7 @@ def test_only_the_leftovers_of_a_dead_run_are_removed(engine: EngineSession) -> 
     assert leftover["counts"]["container"] == len(containers)
     assert leftover["name"] in engine.run("weaklink", "doctor", "--clean").stdout
     assert not any(leftover["name"] in it for it in engine.list_resources())
-    assert {*engine.client.containers.list(all=True)} == containers
+    assert set(engine.client.containers.list(all=True)) == containers
     interrupt(living)
     (scratch,) = engine.directory.parent.glob("tmp/weaklink-*")  # Any live run has one.
     shutil.rmtree(scratch)

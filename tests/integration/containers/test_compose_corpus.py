@@ -220,7 +220,7 @@ def test_files_cover_what_real_projects_use() -> None:
     used = set()
     for name in ACCEPTED:
         file = CORPUS / f"{name}.yaml"
-        used |= {*list_features(resolve(file, MODE="test"))} - {"networks"}  # It has a default.
+        used |= set(list_features(resolve(file, MODE="test"))) - {"networks"}  # It has a default.
         written = yaml.safe_load(file.read_text())["services"]
         used |= {key for service in written.values() for key in service}
         used |= {"interpolation"} if "${" in str(written) else set()

@@ -164,9 +164,12 @@ def describe_tree(root: Path) -> dict[Path, object]:
 
 
 def test_uploads_follow_random_changes(helper: HelperConnection, tmp_path: Path) -> None:
-    source, prefix, random = tmp_path / "source", tmp_path / "engine", Random(0)
+    source = tmp_path / "source"
+    prefix = tmp_path / "engine"
+    random = Random(0)
     (source / "results").mkdir(parents=True)
-    uploader, copy = FileUploader(helper, str(prefix)), Path(f"{prefix}{source}")
+    uploader = FileUploader(helper, str(prefix))
+    copy = Path(f"{prefix}{source}")
     for size in range(150):
         parents = [it for it in sorted(source.rglob("[ab]")) if it.is_dir() and not it.is_symlink()]
         path = random.choice([source, *parents]) / random.choice("ab")

@@ -19,7 +19,8 @@ from tests.support.container_engines import (
     on_engines,
 )
 
-RUNS, KILLED_RUNS = 10, 5
+RUNS = 10
+KILLED_RUNS = 5
 COMPOSE_FILE = """\
 name: mine
 x-redis: &redis

@@ -256,7 +256,8 @@ def test_work_that_gets_no_fault_or_no_comparison_is_reported(engine: EngineSess
     files = {"app/app.py": HIDDEN_WORK_APP, "compose.yaml": f"services:{services}"}
     files["omnibus/Dockerfile"] = "FROM redis:7\nCMD redis-server --bind 127.0.0.1 & httpd -f"
     engine.write_files(SHOP | files)
-    sweep, scenario = ("weaklink", "sweep", "compose.yaml", "--list"), ("--", "python", "e2e.py")
+    sweep = ("weaklink", "sweep", "compose.yaml", "--list")
+    scenario = ("--", "python", "e2e.py")
     output = engine.run(*sweep, *scenario).stderr
     untested = ("work in cron", "not compared: invoice.pdf", "omnibus1 also runs redis-server")
     for text in untested:

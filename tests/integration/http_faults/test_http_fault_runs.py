@@ -95,7 +95,7 @@ def test_evidence_matches_what_both_services_saw(driver: dict[str, Any], tmp_pat
     counts = result.results["faults-applied"].data.values()
     assert sum(count.get("requests", 0) for count in counts) == len(effects)
     if driver is SIMULATED:
-        assert {*effects.values()} == {*EFFECTS}
+        assert set(effects.values()) == set(EFFECTS)
         assert run(plan | driver, tmp_path)[1].ops == history.ops
 
 

@@ -39,7 +39,8 @@ def pause_node_and_wait() -> Any:
 
 
 if __name__ == "__main__":
-    run_dir, port = Path(sys.argv[1]), int(sys.argv[2])
+    run_dir = Path(sys.argv[1])
+    port = int(sys.argv[2])
     try:
         host_args = sys.argv[4].split(",") if sys.argv[3:4] == ["--hosts"] else ["local"]
         hosts = tuple(host_args) if "ssh" in host_args[0] else host_args[0]

@@ -23,7 +23,8 @@ from weaklink.harness.drivers.live.network import nfqueue_main
 from weaklink.harness.drivers.live.network.tc_nft_commands import INBOUND, PacketMatch
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 
-SOURCE, TARGET = "127.0.0.2", "127.0.0.1"
+SOURCE = "127.0.0.2"
+TARGET = "127.0.0.1"
 CONTROL_FD = 1500  # As from a controller with many connections. It is beyond the range of select().
 
 
@@ -91,7 +92,8 @@ def check_heal() -> None:
 
 
 def check_bulk() -> None:
-    link, data = DelayedLoopback(MS), os.urandom(8_000_000)
+    link = DelayedLoopback(MS)
+    data = os.urandom(8_000_000)
     with socket.create_server((TARGET, 0)) as server, ThreadPoolExecutor(1) as pool:
         with socket.create_connection(server.getsockname(), 30, (SOURCE, 0)) as sender:
             received = pool.submit(server.accept()[0].makefile("rb").read)

@@ -146,7 +146,8 @@ def restart_with_ports_taken(node_ports: dict[str, tuple[int, int]]) -> Any:
 def test_node_restarts_after_its_ports_are_taken(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node_ports, outcomes = record_node_ports(monkeypatch), []
+    node_ports = record_node_ports(monkeypatch)
+    outcomes = []
 
     def scenario() -> Any:
         outcomes.append((yield from restart_with_ports_taken(node_ports)))
@@ -239,7 +240,8 @@ def test_buffer_overflow_to_paused_node_drops_and_counts_messages(
 
 
 def test_restart_drops_torn_record_and_rejects_corrupt_record(tmp_path: Path) -> None:
-    torn, damaged = tmp_path / "n1/wal", tmp_path / "n2/wal"
+    torn = tmp_path / "n1/wal"
+    damaged = tmp_path / "n2/wal"
 
     def scenario() -> Any:
         for value in (1, 2, 3):

@@ -138,7 +138,8 @@ def test_port_taken_during_restart_gives_unknown_verdict(
 ) -> None:
     # Imitate a program that ignores LD_PRELOAD.
     monkeypatch.setattr(local_network, "add_reuseport_preload", dict)
-    open_ports, open_calls = PortReservation.set_bindable, []
+    open_ports = PortReservation.set_bindable
+    open_calls = []
 
     def open_and_take(self: PortReservation, is_open: bool) -> None:
         open_ports(self, is_open)
@@ -330,7 +331,8 @@ def make_caller() -> GatewayClient:
 
 def test_operation_goes_to_home_node_unless_it_names_another() -> None:
     client = make_caller()
-    default_op, pinned_op = invoke("read", key=1), invoke("read", key=1, node="n2")
+    default_op = invoke("read", key=1)
+    pinned_op = invoke("read", key=1, node="n2")
     assert next(iter(client.invoke(default_op, 0))) == Send(
         "n1", GatewayRequest(1, default_op, False)
     )
@@ -338,7 +340,8 @@ def test_operation_goes_to_home_node_unless_it_names_another() -> None:
 
 
 def test_response_completes_its_operation_once() -> None:
-    client, op = make_caller(), invoke("read", key=1)
+    client = make_caller()
+    op = invoke("read", key=1)
     client.invoke(op, 0)
     response = GatewayResponse(1, ok(op, 5))
     assert list(client.receive("n1", response, 7)) == [CancelTimer("limit"), CompleteOp(ok(op, 5))]
@@ -347,7 +350,8 @@ def test_response_completes_its_operation_once() -> None:
 
 @pytest.mark.parametrize(("f", "complete_as"), [("read", fail), ("write", info)])
 def test_timeout_fails_read_and_leaves_write_indeterminate(f: str, complete_as: Any) -> None:
-    client, op = make_caller(), invoke(f, key=1)
+    client = make_caller()
+    op = invoke(f, key=1)
     client.invoke(op, 0)
     effects = list(client.on_timer("limit", 2 * SECOND))
     assert effects[1:] == [Send("n1", GatewayCancel(1)), CompleteOp(complete_as(op, "timeout"))]
@@ -357,7 +361,8 @@ def test_timeout_fails_read_and_leaves_write_indeterminate(f: str, complete_as: 
 def test_operation_timeout_starts_after_client_startup() -> None:
     database = EtcdSystem()
     database.client_settings = ClientSettings(slow_start=True)
-    client, op = GatewayClient("n1", database), invoke("read", key=1)
+    client = GatewayClient("n1", database)
+    op = invoke("read", key=1)
     assert list(client.invoke(op, 0))[1] == SetTimer("limit", 32 * SECOND)
     assert list(client.receive("n1", GatewayStarted(1), 9 * SECOND)) == [
         SetTimer("limit", 2 * SECOND)
@@ -422,7 +427,7 @@ def test_optional_method_that_succeeded_once_is_not_reported() -> None:
     for divisor in (0, 1, 0):
         with failures.catch("role", "n1"):
             divmod(1, divisor)
-    assert failures.notes() == [*failures.find_gaps(["n1"])] == []
+    assert failures.notes() == list(failures.find_gaps(["n1"])) == []
 
 
 def test_role_that_always_fails_is_a_gap_if_the_nodes_have_terms() -> None:
@@ -430,4 +435,4 @@ def test_role_that_always_fails_is_a_gap_if_the_nodes_have_terms() -> None:
     with failures.catch("role", "n1"):
         raise KeyError
     assert [gap.code for gap in failures.find_gaps(["n1"])] == ["check-skipped"]
-    assert [*failures.find_gaps([])] == []
+    assert list(failures.find_gaps([])) == []

@@ -284,7 +284,7 @@ def test_interdependent_nodes_restart_after_all_are_killed(tmp_path: Path) -> No
         yield InjectActions(tuple(map(KillNode, all_nodes)))
         started = yield InjectActions(tuple(map(StartNode, all_nodes)))
         assert [outcome.reason for outcome in started] == ["", "", ""]
-        assert (yield GetView()).up == {*all_nodes}
+        assert (yield GetView()).up == set(all_nodes)
 
     run_scenario(
         LiveDriver(),

@@ -147,7 +147,8 @@ def test_static_binary_is_rejected_and_script_uses_its_interpreter(
 def test_library_is_never_loaded_from_path_writable_by_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shared, temp_dir = tmp_path / "shared", tmp_path / "tmp"
+    shared = tmp_path / "shared"
+    temp_dir = tmp_path / "tmp"
     for directory in (shared, temp_dir):
         directory.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(temp_dir))

@@ -289,13 +289,15 @@ def test_random_writes_and_syncs_match_reference_model(disk: FuseDiskMount) -> N
     durable: dict[str, bytes] = {}
     for _ in range(400):
         name = rng.choice("abc")
-        path, data = disk.data_dir / name, current.get(name)
+        path = disk.data_dir / name
+        data = current.get(name)
         action = rng.choice(["write", "write", "sync", "truncate", "empty", "rename", "lose"])
         if action == "lose" and rng.random() < 0.2:
             disk.power_fail()
             current = {name: bytearray(data) for name, data in durable.items()}
         elif action == "write" or data is None:
-            offset, chunk = rng.randrange(30), rng.randbytes(rng.randrange(1, 20))
+            offset = rng.randrange(30)
+            chunk = rng.randbytes(rng.randrange(1, 20))
             if data is None:
                 durable[name] = b""
                 data = current[name] = bytearray()

@@ -64,7 +64,8 @@ def test_retired_client_is_reused_for_later_and_pinned_operations() -> None:
         assert await outbox.get() == ("c0", GatewayStarted(1))
         gateway.send("c0", GatewayCancel(1))
         gateway.release_client("c0")
-        read, other = invoke("read", key=1), invoke("read", key=1, node="n1")
+        read = invoke("read", key=1)
+        other = invoke("read", key=1, node="n1")
         gateway.send("c1", GatewayRequest(1, read, False))
         gateway.send("c2", GatewayRequest(1, other, True))
         assert [await outbox.get() for _ in range(4)] == [

@@ -35,7 +35,8 @@ def collect_garbage() -> Iterator[None]:
     gc.collect()
 
 
-SECRET, OTHER_SECRET = b"of this run", b"of another one"
+SECRET = b"of this run"
+OTHER_SECRET = b"of another one"
 FRAME = FrameCodec(EchoSystem.message).encode("n1", EchoNumber(666))
 HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: one that is curious\r\n\r\n"
 

@@ -26,7 +26,8 @@ def test_long_lines_of_a_log_are_shortened(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["../mine", "link/mine", "sub/../../mine", "ABSOLUTE"])
 def test_a_file_outside_the_node_directory_is_not_written(tmp_path: Path, name: str) -> None:
-    node, outside_file = tmp_path / "n1", tmp_path / "mine"
+    node = tmp_path / "n1"
+    outside_file = tmp_path / "mine"
     node.mkdir()
     (node / "link").symlink_to(tmp_path)
     outside_file.write_text("mine")

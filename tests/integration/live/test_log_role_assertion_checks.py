@@ -88,7 +88,8 @@ def test_second_leader_is_a_violation_unless_seen_only_once(behavior: str, verdi
 
 def test_assertions_of_maelstrom_program_are_checked(tmp_path: Path) -> None:
     pytest.importorskip("antithesis")
-    program, examples = tmp_path / "node", ROOT / "docs/examples/maelstrom"
+    program = tmp_path / "node"
+    examples = ROOT / "docs/examples/maelstrom"
     assertion_source = "from antithesis.assertions import unreachable; unreachable('here', {})"
     python = sys.executable
     program.write_text(

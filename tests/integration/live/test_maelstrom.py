@@ -71,7 +71,8 @@ def build_program(source: Path, directory: Path) -> Path:
         pytest.skip(f"requires {toolchain!r}")
     if toolchain != "go":
         return source
-    program, cache = directory / source.stem, {"GOCACHE": str(directory / "cache")}
+    program = directory / source.stem
+    cache = {"GOCACHE": str(directory / "cache")}
     subprocess.run(["go", "build", "-o", program, source], env=os.environ | cache, check=True)
     return program
 

@@ -82,7 +82,8 @@ def test_route_devices_and_third_party_filters_are_parsed() -> None:
 
 
 def test_evidence_lists_only_requested_effects_that_occurred() -> None:
-    before, now = NetemCounters(100, 100, 0, 0), NetemCounters(200, 215, 5, 20)
+    before = NetemCounters(100, 100, 0, 0)
+    now = NetemCounters(200, 215, 5, 20)
     all_effects = ShapeLinks("a", N1_TO_N2, delay=1, loss=0.1, duplicate=0.1, reorder=0.1)
     expected = {"delayed": 95, "lost": 5, "duplicated": 20, "reordered": 20}
     assert now.compute_evidence(all_effects, before) == expected

@@ -36,7 +36,8 @@ sys.exit(3)
 @pytest.mark.quick
 @pytest.mark.live
 def test_exited_command_is_noticed_and_its_daemon_is_killed(tmp_path: Path) -> None:
-    log, argv = tmp_path / "log", (sys.executable, "-c", START_DAEMON)
+    log = tmp_path / "log"
+    argv = (sys.executable, "-c", START_DAEMON)
 
     async def scenario(host: LocalHost) -> None:
         spec = ProcessSpec(name="command", directory=str(tmp_path), log_path=str(log), argv=argv)

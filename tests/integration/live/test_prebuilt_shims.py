@@ -68,7 +68,8 @@ def test_prebuilt_shim_is_preferred_to_one_compiled_earlier(source: Path) -> Non
 def test_binary_is_compiled_again_only_after_a_library_update(
     source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    header, index = source.with_name("library.h"), source.with_name("ld.so.cache")
+    header = source.with_name("library.h")
+    index = source.with_name("ld.so.cache")
     monkeypatch.setattr(native_build, "LIBRARY_INDEX", index)
     index.touch()
     source.write_text('#include "library.h"\nint main(void) { return VERSION; }')

@@ -45,7 +45,8 @@ def heartbeat_counts(directory: Path) -> dict[str, int]:
 
 def wait_for_heartbeats(directory: Path) -> None:
     """Wait until every process has written another heartbeat."""
-    before, deadline = heartbeat_counts(directory), time.monotonic() + 30
+    before = heartbeat_counts(directory)
+    deadline = time.monotonic() + 30
     while time.monotonic() < deadline:
         now = heartbeat_counts(directory)
         if len(now) == len(PROCESS_NAMES) and all(

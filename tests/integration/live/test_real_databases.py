@@ -110,7 +110,8 @@ def list_latencies_during_fault(run_dir: Path, node: str) -> list[int]:
     """Return the latencies of a node's successful operations within the run's only fault."""
     ops = [json.loads(line) for line in (run_dir / "history.jsonl").read_text().splitlines()]
     _, installed, healing, *_ = (op["index"] for op in ops if op["process"] == "nemesis")
-    invoked_at, latencies = {}, []
+    invoked_at = {}
+    latencies = []
     for op in ops[installed:healing]:
         if op["type"] == "invoke":
             invoked_at[op["process"]] = op["time"]

@@ -174,7 +174,8 @@ def short_tmpdir() -> Iterator[Path]:
 def test_a_run_leaves_no_shared_memory_or_temporary_files(
     driver: str, prefix: tuple[str, ...], is_killed: bool, short_tmpdir: Path
 ) -> None:
-    name, key = f"weaklink-test-{uuid.uuid4().hex}", uuid.uuid4().int % 2**30 + 1
+    name = f"weaklink-test-{uuid.uuid4().hex}"
+    key = uuid.uuid4().int % 2**30 + 1
     write_plan(LEAK_SHM_SOURCE.format(name=name, key=key), time_limit="1h" if is_killed else "1s")
     log = Path("results/current/api1/node.log")
 
@@ -322,7 +323,7 @@ def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> 
     )
     with subprocess.Popen([*WEAKLINK, "run", "plan.yaml", "--driver", driver]) as controller:
         try:
-            wait_until(lambda: len([*Path("results/current").glob("*.started")]) == 3)
+            wait_until(lambda: len(list(Path("results/current").glob("*.started"))) == 3)
             if is_killed:
                 wait_until(lambda: len(find_sleep_pids(duration)) >= 4)
                 controller.kill()

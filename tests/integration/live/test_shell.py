@@ -71,7 +71,9 @@ def test_stale_read_is_flagged_and_fixed_by_sync(run_token: str) -> None:
     transcript = parse_transcript(output)
     assert code == 0, output
     assert len(transcript) == 13
-    stale, timed_out, fresh = transcript[7][1], transcript[8][1], transcript[11][1]
+    stale = transcript[7][1]
+    timed_out = transcript[8][1]
+    fresh = transcript[11][1]
     assert stale.startswith("old "), output
     assert re.search(r"n3, zxid 1:\d+; STALE: /config was changed at zxid \d+:\d+", stale)
     assert timed_out.startswith("timed out\n  partition [n3] | [n1 n2] is active"), output
@@ -219,7 +221,8 @@ def test_startup_failure_is_explained(
 
 def read_until(stream: IO[bytes], pattern: str) -> str:
     """Read until the output matches `pattern`, and return the output."""
-    deadline, output = time.monotonic() + TIMEOUT_S, ""
+    deadline = time.monotonic() + TIMEOUT_S
+    output = ""
     while not re.search(pattern, output):
         remaining_s = deadline - time.monotonic()
         assert remaining_s > 0 and select.select([stream], [], [], remaining_s)[0], output

@@ -183,7 +183,8 @@ def test_changed_host_key_is_always_rejected(sshd: SshTestServers, accept: bool)
 
 def test_known_hosts_and_identity_files_are_configurable(sshd: SshTestServers) -> None:
     ssh = sshd.home / ".ssh"
-    known_hosts, key = sshd.home / "hosts", sshd.home / "key"
+    known_hosts = sshd.home / "hosts"
+    key = sshd.home / "key"
     (ssh / "known_hosts").rename(known_hosts)
     (ssh / "id_ed25519").rename(key)
     options = SshOptions(identity=str(key), known_hosts=str(known_hosts))

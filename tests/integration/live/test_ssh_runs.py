@@ -139,13 +139,15 @@ def test_remote_logs_and_assertions_are_checked(sshd: SshTestServers, tmp_path: 
         shutil.copytree(directory, project / directory.name)
     shutil.copy(script, project / "node.py")
     source["system"] |= {"command": ["python3", "node.py", *arguments], "cwd": str(project)}
-    plan = load_plan(source | {"driver": "live", "hosts": [*sshd.hosts]})
+    plan = load_plan(source | {"driver": "live", "hosts": list(sshd.hosts)})
     assert_restart_violations_reported(run_plan(plan, RunOptions(results_dir=tmp_path / "runs")))
 
 
 def test_remote_node_may_refuse_a_corrupt_file(sshd: SshTestServers, tmp_path: Path) -> None:
     command = ["python3", "store.py", "{node}", "{client}", "{data}", "{peers}"]
-    plan = make_quorum_store_plan(system={"command": command}, driver="live", hosts=[*sshd.hosts])
+    plan = make_quorum_store_plan(
+        system={"command": command}, driver="live", hosts=list(sshd.hosts)
+    )
     result = run_plan(plan, RunOptions(results_dir=tmp_path))
     assert result.exit_code == 0
     assert result.results["faults-applied"].data["disk corrupt-file"]["refused"] == 1
@@ -160,7 +162,7 @@ def test_remote_nodes_get_clean_environment_and_commands_are_logged(
         "workload": {"operations": {"nothing": {"run": ["true"]}}},
         "properties": [{"name": "runs", "always": {"run": ["echo", "1"], "expect": {"equals": 1}}}],
         "driver": "live",
-        "hosts": [*sshd.hosts][:1],
+        "hosts": list(sshd.hosts)[:1],
         "time_limit": "1s",
         "recovery_time": "0s",
     }

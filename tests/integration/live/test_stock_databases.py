@@ -72,7 +72,8 @@ def read_stock_settings(database: str, directory: Path) -> dict[str, str]:
     else:
         command = [str(which(f"{database}-server")), "--port", port]
         url = f"redis://127.0.0.1:{port}"
-    path, deadline = directory / "stock.json", time.monotonic() + 60
+    path = directory / "stock.json"
+    deadline = time.monotonic() + 60
     with start_server(command, directory):
         while subprocess.run([sys.executable, "-c", DUMP_SETTINGS, url, path]).returncode:
             assert time.monotonic() < deadline, "the stock server did not start"
@@ -105,7 +106,8 @@ def test_results_list_every_difference_from_a_stock_server(database: str, tmp_pa
     assert result.directory is not None
     (saved,) = json.loads((result.directory / "results.json").read_text())["changed_settings"]
     listed = {setting["name"] for setting in saved["settings"]}
-    actual, stock = json.loads(path.read_text()), read_stock_settings(database, tmp_path)
+    actual = json.loads(path.read_text())
+    stock = read_stock_settings(database, tmp_path)
     different = {name for name in actual | stock if actual.get(name) != stock.get(name)}
     assert "port" in different
     assert different - listed - DERIVED == set()

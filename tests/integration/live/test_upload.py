@@ -53,7 +53,7 @@ def test_bare_python_runs_nodes_from_the_archives(
     paths = unpack_archives(
         ssh_upload.build_agent_archives("sent_system.main:Own"), tmp_path / "there"
     )
-    systems = sorted({*REGISTRY} - {"maelstrom"})  # Maelstrom needs a user's program.
+    systems = sorted(set(REGISTRY) - {"maelstrom"})  # Maelstrom needs a user's program.
     process = subprocess.run(
         [sys.executable, "-S", "-P", "-c", BUILD_SYSTEMS_SCRIPT, *systems, "sent_system.main:Own"],
         env={"PYTHONPATH": ":".join(paths)},

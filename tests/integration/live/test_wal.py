@@ -137,7 +137,8 @@ def read_records(path: Path) -> list[str]:
 def test_appends_during_compaction_are_durable_and_preserved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path, release = tmp_path / "wal", threading.Event()
+    path = tmp_path / "wal"
+    release = threading.Event()
     original_write = WalFile.write_staged
 
     def blocking_write(self: WalFile, data: bytes, suffix: str) -> Any:
@@ -165,8 +166,11 @@ def test_appends_during_compaction_are_durable_and_preserved(
 def test_snapshot_supersedes_pending_compaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path, release, dropped = tmp_path / "wal", threading.Event(), threading.Event()
-    aside, drop = WalFile.write_staged, WalFile.discard_staged
+    path = tmp_path / "wal"
+    release = threading.Event()
+    dropped = threading.Event()
+    aside = WalFile.write_staged
+    drop = WalFile.discard_staged
 
     def blocking_write(self: WalFile, data: bytes, suffix: str) -> Any:
         if suffix != "new":

@@ -31,7 +31,8 @@ def test_messages_survive_any_chunking_of_the_stream(named_messages: list, cuts:
     codec = FrameCodec(EchoRequest | EchoNumber | EchoPong)
     stream = b"".join(codec.encode(*fields) for fields in named_messages)
     offsets = sorted(min(cut, len(stream)) for cut in [0, *cuts, len(stream)])
-    decoded, rest = [], b""
+    decoded = []
+    rest = b""
     for start, end in pairwise(offsets):
         messages, rest = codec.decode(rest + stream[start:end])
         decoded += messages

@@ -44,14 +44,16 @@ class Handler(BaseHTTPRequestHandler):
         elif form["password"] != os.environ["PASSWORD"] or f"csrf={form['csrf']}" not in cookies:
             self.respond(401, {"error": f"wrong password in {form}"})
         else:
-            session, ticket = f"sid={issue('Session')}", issue("Ticket")
+            session = f"sid={issue('Session')}"
+            ticket = issue("Ticket")
             credentials = frozenset((*cookies, session, f"Bearer {ticket}"))
             remaining_requests[credentials] = REQUESTS_PER_SESSION
             self.respond(200, {"ticket": ticket}, [("Set-Cookie", f"{session}; Secure")])
 
     def handle_request(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
-        form, cookies = dict(parse_qsl(body)), self.headers.get("Cookie", "").split("; ")
+        form = dict(parse_qsl(body))
+        cookies = self.headers.get("Cookie", "").split("; ")
         credentials = frozenset((*cookies, self.headers.get("Authorization", "")))
         logging.warning("%s %s %s", self.path, body, sorted(credentials))
         if self.path == "/login":

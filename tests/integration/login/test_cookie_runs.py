@@ -25,7 +25,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 http.server.HTTPServer(("", int(sys.argv[1])), Handler).serve_forever()
 """
-LOGIN, ORDER = {"post": "/login"}, {"post": "/orders"}
+LOGIN = {"post": "/login"}
+ORDER = {"post": "/orders"}
 
 
 def run(directory: Path, workload: Any, *flags: str) -> int:

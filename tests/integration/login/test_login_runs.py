@@ -97,7 +97,7 @@ def test_correct_shop_passes_although_its_sessions_expire(run_shop: RunShop, dri
     assert run.exit_code == 0, run.output
     events = map(json.loads, run.read("history.jsonl").splitlines())
     outcomes = [it["type"] for it in events if it["f"] == "order" and it["type"] != "invoke"]
-    assert {"ok", "info"} <= {*outcomes}
+    assert {"ok", "info"} <= set(outcomes)
     assert "ok" in outcomes[outcomes.index("info") :]
     assert any(b"issued <secret-" in data for data in run.files.values())
     assert main(["check", "latest"]) == 0

@@ -96,7 +96,8 @@ def test_clean_and_dirty_reads_are_distinguished(tmp_path: Path) -> None:
 
 
 def test_craq_read_throughput_scales_with_chain_length(tmp_path: Path) -> None:
-    lab, window = ExperimentRunner(tmp_path, tmp_path), MeasurementWindow(40 * MS, 80 * MS)
+    lab = ExperimentRunner(tmp_path, tmp_path)
+    window = MeasurementWindow(40 * MS, 80 * MS)
     tail_only_rate, apportioned_rate = (
         ops_per_second(
             lab.simulate("craq-throughput", "time_limit=80ms", *overrides), "read", window

@@ -22,7 +22,8 @@ def test_generated_history_has_the_intended_verdict(
 
 def test_a_program_without_a_verdict_neither_wins_nor_meets_a_target() -> None:
     fast = ProcessTreeUsage(0.1, 0.1, 20, 0, None, "")
-    slow, stopped = fast._replace(cpu_s=0.5), fast._replace(exit_code=-9, exceeded="memory")
+    slow = fast._replace(cpu_s=0.5)
+    stopped = fast._replace(exit_code=-9, exceeded="memory")
     results = [
         page.CaseResult(
             CheckCase(ops, 5, False, 1.0), {page.WEAKLINK: ours, page.PORCUPINE: theirs}, 1.0

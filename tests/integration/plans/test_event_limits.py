@@ -57,11 +57,12 @@ def test_limit_heals_faults_and_keeps_all_checks(workload: str) -> None:
 
 def test_replay_that_observes_more_reaches_the_limit_at_the_same_point() -> None:
     plan = load_plan(PLAN | {"driver_options": {"max_events": 2_987, "check_every": 1}})
-    test, ops = assemble_test(plan), list[Op]()
+    test = assemble_test(plan)
+    ops = list[Op]()
     replay = SimRun(test.driver_config, Interpreter(test.generator, plan.concurrency, ops.append))
     replay.call_periodically(SECOND // 100, lambda: None)
     replay.drive(lambda status: None)
-    assert ops == [*run(driver_options={"max_events": 2_987})[1].ops]
+    assert ops == list(run(driver_options={"max_events": 2_987})[1].ops)
 
 
 def test_limit_that_is_not_reached_changes_nothing() -> None:

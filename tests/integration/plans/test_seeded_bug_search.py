@@ -39,7 +39,7 @@ def short_plan(name: str, **fields: object) -> Plan:
 
 
 def test_search_generates_the_plans_that_its_reproduce_command_does() -> None:
-    searched = select_base_plans([*map(cli._load_sim_plan, _list_plan_names("zookeeper"))])
+    searched = select_base_plans(list(map(cli._load_sim_plan, _list_plan_names("zookeeper"))))
     fuzzed, _ = _load_base_plans(["zookeeper"], PlanOverrides(driver="sim"))
     assert [plan.name for plan in searched] == [plan.name for plan in fuzzed]
 

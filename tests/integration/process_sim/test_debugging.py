@@ -94,7 +94,9 @@ def run_in_terminal(
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # Background jobs inherit an ignored SIGINT.
         os.chdir(cwd)
         os.execvp(command[0], command)
-    output, last_prompt_end, modes = "", 0, termios.tcgetattr(terminal)
+    output = ""
+    last_prompt_end = 0
+    modes = termios.tcgetattr(terminal)
     while True:
         try:
             output += os.read(terminal, 1 << 16).decode()

@@ -113,7 +113,8 @@ def count_lost_commits(directory: Path, mode: str, synchronous: str, changes: in
     File changes are counted from 0.5 s into the run.
     """
     (directory / "data").mkdir(parents=True)
-    store, log = directory / "data" / "store", directory / "log"
+    store = directory / "data" / "store"
+    log = directory / "log"
     world = ProcessSimulator(1, ["n1"])
     host = world.hosts["n1"]
     host.node_dir, host.disk = str(directory), DurabilityTracker(directory / "data")

@@ -76,7 +76,8 @@ def test_program_cannot_observe_the_real_environment(tmp_path: Path) -> None:
         (directory / "own.py").write_text("class Own: pass\n" * 100)
         if environment is OTHER_ENVIRONMENT:
             py_compile.compile(str(directory / "own.py"))
-        log, command = tmp_path / f"{name}.log", [sys.executable, "-c", ENVIRONMENT_PROBE]
+        log = tmp_path / f"{name}.log"
+        command = [sys.executable, "-c", ENVIRONMENT_PROBE]
         with mock.patch.dict(os.environ, environment, clear=True):
             guest_env = guest_environment({})
         run_on_simulated_host(log, command, environment=guest_env, directory=str(directory))

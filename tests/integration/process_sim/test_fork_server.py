@@ -83,7 +83,7 @@ def test_a_library_is_imported_once_for_all_nodes_and_runs(tmp_path: Path) -> No
 
 def test_process_dependent_library_is_imported_by_each_process(tmp_path: Path) -> None:
     site = install_modules(tmp_path, **PROCESS_DEPENDENT_MODULES, loud="print('imported')")
-    program = [*(f"import {module}" for module in ("loud", *PROCESS_DEPENDENT_MODULES))]
+    program = [f"import {module}" for module in ("loud", *PROCESS_DEPENDENT_MODULES)]
     program += [f"print({module!r}, {module}.value)" for module in PROCESS_DEPENDENT_MODULES]
     output_a, output_b = run_python(tmp_path, "-c", "\n".join(program), hosts="ab", PYTHONPATH=site)
     assert len(output_a.splitlines()) == len(PROCESS_DEPENDENT_MODULES) + 1, output_a

@@ -26,7 +26,8 @@ class Initializer:
     """Runs scripts that read `inputs`, and counts how often one is really executed."""
 
     def __init__(self, root: Path) -> None:
-        self.root, self.inputs = root, root / "inputs"
+        self.root = root
+        self.inputs = root / "inputs"
         self.cache_dir = root / initial_data.CACHE_NAME
         for directory in (self.inputs / "bin", root / "workspace", self.cache_dir):
             directory.mkdir(parents=True)
@@ -69,7 +70,7 @@ def test_output_is_the_same_from_a_cold_warm_or_disabled_cache(
     monkeypatch.setenv(initial_data.DISABLE_VARIABLE, "1")
     assert (initializer.run(script, start_time=7 * SECOND), initializer.executions) == (cold, 2)
     initializer.run("echo other")
-    assert len([*initializer.cache_dir.iterdir()]) == 1
+    assert len(list(initializer.cache_dir.iterdir())) == 1
 
 
 def test_trailing_zero_bytes_are_restored(initializer: Initializer) -> None:
@@ -141,7 +142,8 @@ def test_file_is_compared_by_metadata_and_if_recent_also_by_contents(
         return next(state for state in states or () if state.path == bytes(tmp_path / "a"))
 
     (tmp_path / "a").touch()
-    old, recent = trace(-3600 * SECOND), trace(3600 * SECOND)
+    old = trace(-3600 * SECOND)
+    recent = trace(3600 * SECOND)
     assert not old.digest and recent.digest and old.is_current() and recent.is_current()
     assert not PathState(recent.path, recent.status, b"other contents").is_current()
     (tmp_path / "b").touch()
@@ -223,10 +225,10 @@ def test_least_recently_used_files_are_evicted(
         os.utime(entry, (0, 0))
     for script in (first, third, first, third):
         initializer.run(script)
-    assert (initializer.executions, len([*initializer.cache_dir.iterdir()])) == (3, 2)
+    assert (initializer.executions, len(list(initializer.cache_dir.iterdir()))) == (3, 2)
 
 
 def test_concurrent_runs_share_one_entry(initializer: Initializer) -> None:
     with ThreadPoolExecutor(4) as executor:
         assert set(executor.map(initializer.run, ["echo ok"] * 8)) == {"ok"}
-    assert len([*initializer.cache_dir.iterdir()]) == 1
+    assert len(list(initializer.cache_dir.iterdir())) == 1

@@ -68,7 +68,8 @@ def run_programs(tmp_path: Path, *programs: tuple[str, ...]) -> str:
 def test_threads_are_simulated_though_ctypes_imports_threading(tmp_path: Path) -> None:
     (tmp_path / "ctypes.py").write_text(NEWER_CTYPES)
     source = "import threading, time; threading.Timer(5, lambda: print(time.monotonic())).start()"
-    log, environment = tmp_path / "log", {"PYTHONPATH": str(tmp_path)}
+    log = tmp_path / "log"
+    environment = {"PYTHONPATH": str(tmp_path)}
     run_on_simulated_host(log, [sys.executable, "-c", source], environment=environment)
     assert log.read_text() == "100005.0\n"
 

@@ -26,7 +26,8 @@ def test_mount_point_is_removed_only_after_its_last_user(tmp_path: Path) -> None
 
 
 def test_link_is_neither_used_nor_removed(tmp_path: Path) -> None:
-    link, target = tmp_path / "root", tmp_path / "target"
+    link = tmp_path / "root"
+    target = tmp_path / "target"
     target.mkdir()
     link.symlink_to(target)
     with pytest.raises(OSError, match="link"):

@@ -40,7 +40,8 @@ void run(void) {}
 def build_library(directory: Path, source: str, *flags: str, compiler: str = "cc") -> Path:
     if not shutil.which(compiler):
         pytest.skip(f"needs {compiler}")
-    library, language = directory / "libsample.so", "c" if compiler == "cc" else "c++"
+    library = directory / "libsample.so"
+    language = "c" if compiler == "cc" else "c++"
     command = [compiler, "-shared", "-fPIC", "-pthread", *flags, "-x", language, "-"]
     subprocess.run([*command, "-o", str(library)], input=source, text=True, check=True)
     return library

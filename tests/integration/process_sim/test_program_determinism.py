@@ -56,7 +56,8 @@ def run_and_trace(spec: Mapping[str, Any], python: str, directory: Path) -> list
         (directory / name).write_text(text)
     if "certificate.pem" in str(spec["files"]):
         shutil.copy(directory.parent / "certificate.pem", directory)
-    hosts, programs = list(spec["run"]), list(spec["run"].values())
+    hosts = list(spec["run"])
+    programs = list(spec["run"].values())
     environment = {"PATH": f"{Path(python).parent}:{os.environ['PATH']}"}
     world = TracingSimulator(hosts)
     started: list[GuestProcess] = []

@@ -43,7 +43,8 @@ def sample_interleavings(
     schedule.start_rounds(0)
     interleavings = []
     for number in range(rounds):
-        now, order = number * ROUND_DURATION, []
+        now = number * ROUND_DURATION
+        order = []
         # A step belongs to the round in which the actors started, however long it is delayed.
         pending = [
             (schedule.step_delay(actor, str) + actor * US, actor, 0) for actor in range(ACTORS)

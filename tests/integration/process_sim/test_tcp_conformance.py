@@ -27,7 +27,9 @@ from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
 from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 
 RECORDING = DATA / "tcp_observations.jsonl"  # One line for each seed.
-SEQUENCE_COUNT, RECORDED_COUNT, QUICK_SEEDS = 100, 30, (4, 5, 7, 8)
+SEQUENCE_COUNT = 100
+RECORDED_COUNT = 30
+QUICK_SEEDS = (4, 5, 7, 8)
 MAX_ATTEMPTS = 3
 
 

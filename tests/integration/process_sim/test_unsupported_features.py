@@ -78,7 +78,8 @@ def test_subinterpreter_is_rejected_on_creation_not_on_import(tmp_path: Path) ->
         use = "InterpreterPoolExecutor(1).submit(pow, 3, 4).result()"
     else:
         module = "_interpreters" if sys.version_info >= (3, 13) else "_xxsubinterpreters"
-        imports, use = f"import {module}", f"{module}.create()"
+        imports = f"import {module}"
+        use = f"{module}.create()"
     assert simulate_python(tmp_path, imports) == ("", [])
     with pytest.raises(InfrastructureError, match="subinterpreter") as caught:
         simulate_python(tmp_path, f"{imports}; {use}")

@@ -57,8 +57,10 @@ time.sleep(0.01)
 {wait}
 print(round(time.monotonic() % 1, 3))
 """
-LOCK_MUTEX, UNLOCK_MUTEX = "c.pthread_mutex_lock(mutex)", "c.pthread_mutex_unlock(mutex)"
-FLOCK, LOCKF = "fcntl.flock(fd, fcntl.LOCK_EX)", "fcntl.lockf(fd, fcntl.LOCK_EX)"
+LOCK_MUTEX = "c.pthread_mutex_lock(mutex)"
+UNLOCK_MUTEX = "c.pthread_mutex_unlock(mutex)"
+FLOCK = "fcntl.flock(fd, fcntl.LOCK_EX)"
+LOCKF = "fcntl.lockf(fd, fcntl.LOCK_EX)"
 
 
 def run_python(directory: Path, source: str) -> str:

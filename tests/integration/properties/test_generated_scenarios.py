@@ -85,7 +85,8 @@ class InMemoryRun:
         query = {"get": "/{order.id}" if scenario.is_lookup else "/"}
         (prop,) = parse_properties([order_store.build_property(scenario, query)], OPERATIONS)
         assert isinstance(prop, QueryProperty)
-        self.scenario, self.prop = scenario, prop
+        self.scenario = scenario
+        self.prop = prop
         self.queries: list[QueryTimes] = []
         self._lines: list[bytes] = []
         self._selector = VirtualTimeSelector()
@@ -198,7 +199,8 @@ class Mutant(NamedTuple):
     behavior: str
 
 
-_ELEMENTS, _CLASSIFY = counting.assess_elements, operations.OperationLog.classify
+_ELEMENTS = counting.assess_elements
+_CLASSIFY = operations.OperationLog.classify
 _ON_MISS = timing.EventuallyMonitor._on_miss
 MUTANTS = {
     # Values
@@ -375,7 +377,9 @@ def test_polling_does_not_repeat_every_lookup_while_one_stays_wrong() -> None:
     query = {"get": "/{order.id}", "expect": "not_empty"}
     (prop,) = parse_properties([{"name": "kept", "eventually": query}], OPERATIONS)
     assert isinstance(prop, QueryProperty)
-    selector, counts, recorded = VirtualTimeSelector(), Counter[int](), list[Op]()
+    selector = VirtualTimeSelector()
+    counts = Counter[int]()
+    recorded = list[Op]()
 
     async def find_nothing(
         query: object, addresses: object, fields: Any, replica: int

@@ -69,7 +69,7 @@ def call_with_grpcio(grpc: Any, port: int, size: int, methods: list[str]) -> Ite
         for method in methods:
             call = channel.stream_stream(method)(iter([bytes(size)] * 2), timeout=60)
             try:
-                yield ["OK", len([*call])]
+                yield ["OK", len(list(call))]
             except grpc.RpcError as error:
                 yield [error.code().name, 0]
 
@@ -77,7 +77,8 @@ def call_with_grpcio(grpc: Any, port: int, size: int, methods: list[str]) -> Ite
 def test_injected_unavailable_equals_the_real_one(
     language: str, size: int, run_node: Callable[..., Any]
 ) -> None:
-    grpc, log = pytest.importorskip("grpc", reason="needs `pip install grpcio`"), []
+    grpc = pytest.importorskip("grpc", reason="needs `pip install grpcio`")
+    log = []
 
     def make_handler(name: str) -> object:
         def echo(messages: Iterator[bytes], context: Any) -> Iterator[bytes]:
@@ -100,7 +101,7 @@ def test_injected_unavailable_equals_the_real_one(
                 if language == "node":
                     results = run_node("grpc.js", port, size, *methods)
                 else:
-                    results = [*call_with_grpcio(grpc, port, size, methods)]
+                    results = list(call_with_grpcio(grpc, port, size, methods))
         finally:
             server.stop(None).wait()
 

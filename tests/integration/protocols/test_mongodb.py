@@ -127,7 +127,8 @@ def test_injected_error_equals_that_of_a_deposed_primary(
 
 @pytest.mark.parametrize("label", ["insert drafts", "insert orders", "commitTransaction"])
 def test_driver_repeats_a_transaction_after_one_error(db: Any, port: int, label: str) -> None:
-    once, attempts = iter(["read-only"]), []
+    once = iter(["read-only"])
+    attempts = []
 
     def choose(request: Request) -> str:
         return next(once, "") if request.label.startswith(label) else ""

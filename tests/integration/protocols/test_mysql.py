@@ -17,7 +17,8 @@ from tests.support.live.sql_servers import SqlServer, start_mariadb, wait_until
 from weaklink.harness.protocols.decoder import Request
 
 pytestmark = pytest.mark.live
-UPDATE_A, UPDATE_B = "update a set n = n + 1", "update b set n = n + 1"
+UPDATE_A = "update a set n = n + 1"
+UPDATE_B = "update b set n = n + 1"
 READ = "select n from a union all select n from b"
 TABLES = [f"create or replace table {name} as select 0 n" for name in "abc"]
 Runner = Callable[[Sequence[str], ErrorChooser], Any]
@@ -83,7 +84,8 @@ def inject_once(label: str, error: str) -> ErrorChooser:
 
 
 def test_labels_agree_with_the_log(run: Runner, server: SqlServer) -> None:
-    labels, start = [], len(server.statement_log.read_text())
+    labels = []
+    start = len(server.statement_log.read_text())
 
     def collect(request: Request) -> str:
         labels.append(request.label.partition(" of ")[0].lower())
@@ -134,7 +136,8 @@ def test_prepared_statement_is_usable_after_its_first_execution_fails(server: Sq
 
 
 def test_messages_of_several_packets_are_streamed(server: SqlServer, tmp_path: Path) -> None:
-    text, path = "x" * 17_000_000, tmp_path / "rows"
+    text = "x" * 17_000_000
+    path = tmp_path / "rows"
     path.write_text("7\n")
     script = [f"{UPDATE_A} -- {text}", f"select repeat('x', {len(text)})"]
     script += [f"load data local infile '{path}' into table b", READ]

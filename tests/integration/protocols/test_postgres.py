@@ -16,7 +16,8 @@ from weaklink.harness.protocols.decoder import Request
 
 pytestmark = pytest.mark.live
 URL = "postgresql://postgres@127.0.0.1:{}/postgres"
-UPDATE_A, UPDATE_B = "update a set n = n + 1", "update b set n = n + 1"
+UPDATE_A = "update a set n = n + 1"
+UPDATE_B = "update b set n = n + 1"
 READ = "select n from a union all select n from b"
 Runner = Callable[[Sequence[str], ErrorChooser], Any]
 Connection = psycopg.Connection[Any]
@@ -67,7 +68,7 @@ def run(request: pytest.FixtureRequest, server: SqlServer, run_node: Callable[..
             elif request.param == "asyncpg":
                 results = asyncio.run(run_asyncpg(URL.format(port), statements))
             else:
-                results = [*run_psycopg(URL.format(port), statements)]
+                results = list(run_psycopg(URL.format(port), statements))
         assert [it.connection.stop_reason for it in transcripts] == [""]
         return results
 
@@ -88,7 +89,8 @@ def before(label: str, action: Callable[[], object]) -> ErrorChooser:
 
 
 def test_labels_agree_with_the_log(run: Runner, server: SqlServer) -> None:
-    labels, start = [], len(server.statement_log.read_text())
+    labels = []
+    start = len(server.statement_log.read_text())
 
     def collect(request: Request) -> str:
         labels.append(request.label.partition(" of ")[0].lower())
@@ -143,7 +145,8 @@ def test_serialization_failure_depends_on_the_level(
 
 
 def test_serialization_failure_at_commit(run: Runner, rival: Connection) -> None:
-    begin, label = "begin isolation level serializable", "COMMIT of UPDATE a"
+    begin = "begin isolation level serializable"
+    label = "COMMIT of UPDATE a"
     script = [begin, READ, UPDATE_A, "commit", READ]
     write_skew = f"{begin}; {READ}; update b set n = n; commit"
     real = run(script, before(label, lambda: rival.execute(write_skew)))
@@ -198,6 +201,6 @@ def test_read_only_connection_cannot_write(
     server: SqlServer, rival: Connection, write: str
 ) -> None:
     with decoding_proxy(server.port, inject("UPDATE a", "read-only")) as (port, _):
-        result = [*run_psycopg(URL.format(port), [UPDATE_A, write])][1]
+        result = list(run_psycopg(URL.format(port), [UPDATE_A, write]))[1]
     assert "OperationalError" in str(result)
     assert rival.execute(READ).fetchall() == [(0,), (0,)]

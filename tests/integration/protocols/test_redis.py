@@ -136,7 +136,8 @@ def test_labels_agree_with_the_slow_log(admin: Any, port: int, send: Sender) -> 
 def test_injected_error_equals_the_real_one(
     admin: Any, port: int, send: Sender, error: str
 ) -> None:
-    commands, choose = COMMANDS, choose_where_offered(error)
+    commands = COMMANDS
+    choose = choose_where_offered(error)
     if error == "read-only":  # It is chosen once, and lasts.
         commands += f"; {TRANSACTIONS}"
         once = iter([error])
@@ -185,8 +186,8 @@ def test_persistent_error_applies_inside_a_transaction(
 ) -> None:
     commands = ["MULTI", write, "EXEC"]
     with connect(port) as send, provoke(admin, error):
-        real = [*map(send, commands)]
+        real = list(map(send, commands))
     monkeypatch.setattr(Transcript, "persistent_error", error)
     with decoding_proxy(port, choose_where_offered(error)) as (proxy, _), connect(proxy) as send:
-        assert [*map(send, commands)] == real
+        assert list(map(send, commands)) == real
     assert admin.get("n") == b"1"

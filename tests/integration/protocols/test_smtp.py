@@ -19,7 +19,7 @@ pytestmark = pytest.mark.real
 
 class Mailbox:
     def __init__(self, *errors: str) -> None:
-        self._errors = [*errors]
+        self._errors = list(errors)
         self.recipients: list[str] = []
 
     async def handle_DATA(self, server: object, session: object, envelope: Envelope) -> str:
@@ -57,7 +57,8 @@ def converse(
 @pytest.mark.parametrize("client", ["smtplib", "nodemailer"])
 def test_injected_error_equals_real_one(client: str, run_node: Callable[..., Any]) -> None:
     send = send_with_smtplib if client == "smtplib" else partial(run_node, "smtp.js")
-    failing, healthy = Mailbox("451 Try again later"), Mailbox()
+    failing = Mailbox("451 Try again later")
+    healthy = Mailbox()
 
     real, transcripts = converse(send, failing)
     injected, _ = converse(send, healthy, "451")

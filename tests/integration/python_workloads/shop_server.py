@@ -51,7 +51,9 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    PORT, FILE, BUG = int(sys.argv[1]), Path(sys.argv[2], "orders"), sys.argv[3]
+    PORT = int(sys.argv[1])
+    FILE = Path(sys.argv[2], "orders")
+    BUG = sys.argv[3]
     FILE.parent.mkdir(exist_ok=True)
     orders += map(json.loads, FILE.read_text().splitlines()) if FILE.exists() else []
     ThreadingHTTPServer(("127.0.0.1", PORT), Handler).serve_forever()

@@ -147,7 +147,7 @@ def test_smoke_run_asks_all_questions_and_passes_with_their_answers(tmp_path: Pa
     result = smoke(tmp_path, workload={"operations": operations})
 
     remedies = {step.name: step.remedy for step in result.steps if not step.is_ok}
-    assert (result.exit_code, {*remedies}) == (2, {"list", "again", "evidence"})
+    assert (result.exit_code, set(remedies)) == (2, {"list", "again", "evidence"})
     answers = {
         name: yaml.safe_load(next(part for part in remedy.split("`")[1::2] if ": " in part))
         for name, remedy in remedies.items()

@@ -9,7 +9,8 @@ import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
-BUG, TOKEN = os.getenv("BUG"), "example-4f9a1c7e"
+BUG = os.getenv("BUG")
+TOKEN = "example-4f9a1c7e"
 prices: dict[int, int] = {}
 takings: list[int] = []
 EXPIRES_AT = time.monotonic() + float(os.getenv("LIFETIME", "inf"))
@@ -42,7 +43,8 @@ class Handler(BaseHTTPRequestHandler):
             is_valid = credentials == ([os.environ["LOGIN"]], None)
             status, answer = (200, {"token": TOKEN}) if is_valid else (400, {})
         elif "LOGIN" in os.environ and credentials != ([os.environ["LOGIN"]], [TOKEN]):
-            status, answer = 401, {}
+            status = 401
+            answer = {}
         else:
             status, answer = route(self.command, self.path, body)
         data = json.dumps(answer).encode()

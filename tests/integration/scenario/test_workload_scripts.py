@@ -39,7 +39,8 @@ class Buyer(weaklink.User):
     def show(self, order):
         self.http.get("/moved")
 """
-ORDER, SHOW = ["POST /login 201", "POST /orders 201"], "GET /orders/* 200"
+ORDER = ["POST /login 201", "POST /orders 201"]
+SHOW = "GET /orders/* 200"
 
 
 def run_workload(directory: Path, driver: str, workload: Any) -> Any:

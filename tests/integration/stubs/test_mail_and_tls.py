@@ -175,7 +175,8 @@ def test_nodes_trust_the_stub_but_the_machine_does_not(tmp_path: Path, client: s
 
 
 def make_https_services(directory: Path, issuer: trustme.CA, named: trustme.CA) -> dict[str, Any]:
-    key, certificate = str(directory / "key.pem"), str(directory / "ca.pem")
+    key = str(directory / "key.pem")
+    certificate = str(directory / "ca.pem")
     issuer.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(key)
     named.cert_pem.write_to_path(certificate)
     services = make_services("smtp")

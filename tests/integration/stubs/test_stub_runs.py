@@ -88,7 +88,9 @@ def run_shop(
     )
     result = run_plan(build.load_built_plan(directory / "shop.yaml"), options)
     assert not result.error
-    return ShopRun(result, histories[0], [*filter(None, map(decode_stub_call, histories[0].ops))])
+    return ShopRun(
+        result, histories[0], list(filter(None, map(decode_stub_call, histories[0].ops)))
+    )
 
 
 @pytest.mark.parametrize("driver", DRIVERS)

@@ -40,7 +40,9 @@ def test_finding_fails_until_accepted_and_its_entry_is_removed_once_fixed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    plan, accepted, results = Path("shop.yaml"), Path("shop.accepted.yaml"), Path("results")
+    plan = Path("shop.yaml")
+    accepted = Path("shop.accepted.yaml")
+    results = Path("results")
     plan.write_text(PLAN)
     accepted.write_text("\nignored: [a]")
     assert main(SWEEP) == EXIT_USAGE and not results.exists()

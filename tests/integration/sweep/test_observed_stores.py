@@ -26,12 +26,14 @@ pytestmark = pytest.mark.live
 
 class Watcher:
     def __init__(self, runner: asyncio.Runner, observer: StoreObserver) -> None:
-        self.run, self.observer = runner.run, observer
+        self.run = runner.run
+        self.observer = observer
         self.snapshot = self.run(observer.take_snapshot())
 
     def poll(self) -> dict[str, Any]:
         """Return the rows that changed since the last call, or their number if they are omitted."""
-        before, self.snapshot = self.snapshot, self.run(self.observer.take_snapshot())
+        before = self.snapshot
+        self.snapshot = self.run(self.observer.take_snapshot())
         return {
             f"{it.key.kind} {it.key.table}": [row.values for row in it.rows] or it.count
             for it in self.observer.compare(before, self.snapshot)
@@ -39,7 +41,7 @@ class Watcher:
 
     def is_cached(self) -> bool:
         snapshots = [self.run(self.observer.take_snapshot()).stores["db"] for _ in range(10)]
-        return len({*map(id, snapshots)}) <= 5  # The server's housekeeping may write.
+        return len(set(map(id, snapshots))) <= 5  # The server's housekeeping may write.
 
 
 @contextmanager
@@ -219,9 +221,9 @@ def test_mongodb() -> None:
             assert watcher.poll() == {}
         assert watcher.poll() == {"update shop.orders": [{"a.n": 3}]}
         orders.aggregate([{"$out": "copy"}])
-        assert [*watcher.poll()] == ["insert shop.copy"]
+        assert list(watcher.poll()) == ["insert shop.copy"]
         client.shop.copy.drop()
-        assert [*watcher.poll()] == ["delete shop.copy"]
+        assert list(watcher.poll()) == ["delete shop.copy"]
         assert_login_is_refused(url.replace("//", "//x:y@"))
 
 

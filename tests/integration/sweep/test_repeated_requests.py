@@ -137,7 +137,8 @@ def test_request_that_cannot_be_repeated_makes_the_run_unknown(tmp_path: Path) -
 @pytest.mark.parametrize("send", [RETRIED, pytest.param("Rejecting", marks=NIGHT_ONLY)])
 @pytest.mark.usefixtures("in_process_runs")
 def test_sweep_repeats_a_declared_operation(tmp_path: Path, send: Any) -> None:
-    plan, effects = write_plan(tmp_path, "race", send), ["repeat", "repeat-concurrently"]
+    plan = write_plan(tmp_path, "race", send)
+    effects = ["repeat", "repeat-concurrently"]
     result = weaklink.sweep(plan, effects=effects, jobs=1, results_dir=tmp_path / "results")
 
     statuses = [(case.fault.effect, case.status) for case in result.cases]

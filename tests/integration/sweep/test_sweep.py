@@ -276,7 +276,7 @@ def test_shards_divide_a_sweep_of_the_fixed_shop_at_depth_2(
     second_code, both = run_sweep(tmp_path, "--depth", "2", "--shard", "2/2")
 
     assert first_code == second_code == EXIT_OK and 0 < len(first) < len(both)
-    assert {*both.values()} == {"passed"}
+    assert set(both.values()) == {"passed"}
     assert any(", then " in text for text in both) and any("hold " in text for text in both)
 
 
@@ -312,7 +312,7 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
     result = weaklink.sweep(plan, jobs=1, results_dir=tmp_path / "results", on_event=events.append)
 
     assert result.passed, result.summary
-    assert {it.case for it in events if isinstance(it, weaklink.CaseFinished)} == {*result.cases}
+    assert {it.case for it in events if isinstance(it, weaklink.CaseFinished)} == set(result.cases)
     assert capfd.readouterr() == ("", "")
     incomplete = replace(result, gaps=[Gap(GapCode.CASES_NOT_RUN, "", "")])
     assert incomplete.exit_code == EXIT_UNKNOWN and not incomplete
@@ -339,7 +339,7 @@ def test_recording_without_a_verdict_is_repeated_with_the_time_limit_of_the_plan
     code, statuses = run_sweep(tmp_path, "--effect=lose-reply")
 
     assert "recording for 20" in "".join(capsys.readouterr())
-    assert code == EXIT_OK and {*statuses.values()} == {"passed"}
+    assert code == EXIT_OK and set(statuses.values()) == {"passed"}
 
 
 def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
@@ -402,7 +402,8 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
 def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    plan, results = write_plan(tmp_path, has_stub=True), tmp_path / "results"
+    plan = write_plan(tmp_path, has_stub=True)
+    results = tmp_path / "results"
     effects = ["lose-reply", "429"]
     result = weaklink.sweep(
         plan, services=["pay"], effects=effects, fail_fast=True, jobs=1, results_dir=results
@@ -415,7 +416,8 @@ def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
     assert result.exit_code == EXIT_FAILED and "The selection leaves out" in result.summary
 
     state = results / "sweeps/shop/sweep.json"
-    saved, command = state.read_text(), ["sweep", str(plan), "--results-dir", str(results)]
+    saved = state.read_text()
+    command = ["sweep", str(plan), "--results-dir", str(results)]
     assert (
         main([*command, "--jobs=1", "--list", "--step", "/CHARGES", "--skip-effect", "503"])
         == EXIT_OK
@@ -444,7 +446,8 @@ def test_option_that_matches_no_case_is_a_gap(
 def test_fail_fast_cancels_a_run_that_would_never_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    make_case_plan, results = sweep_cases.make_case_plan, tmp_path / "results"
+    make_case_plan = sweep_cases.make_case_plan
+    results = tmp_path / "results"
 
     def make_endless_reset(recording: Plan, case: sweep_cases.SweepCase) -> Plan:
         plan = make_case_plan(recording, case)

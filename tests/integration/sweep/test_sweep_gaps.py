@@ -27,7 +27,8 @@ pytestmark = pytest.mark.usefixtures("in_process_runs")
 
 LEDGER = [sys.executable, str(Path(__file__).with_name("ledger.py"))]
 UNDECLARED_PORT = "tcp://127.0.0.1:7100"
-BYPASSED, AMBIGUOUS = GapCode.TRAFFIC_NOT_INTERCEPTED, GapCode.REQUESTS_NOT_DISTINGUISHED
+BYPASSED = GapCode.TRAFFIC_NOT_INTERCEPTED
+AMBIGUOUS = GapCode.REQUESTS_NOT_DISTINGUISHED
 
 
 @pytest.fixture(autouse=True)
@@ -166,7 +167,7 @@ def test_race_needs_a_second_client() -> None:
 def count_junit_elements() -> dict[str, int]:
     root = ElementTree.parse("junit.xml").getroot()
     tags = {"tests": "testcase", "errors": "error", "skipped": "skipped"}
-    counts = {total: len([*root.iter(tag)]) for total, tag in tags.items()}
+    counts = {total: len(list(root.iter(tag))) for total, tag in tags.items()}
     assert counts == {total: int(root.get(total, 0)) for total in tags}
     return counts
 

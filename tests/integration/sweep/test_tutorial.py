@@ -47,7 +47,8 @@ def test_sweep_passes_after_fixing_one_finding_and_accepting_the_other(tmp_path:
     sweep, regression_test, accept, in_ci = re.findall(r"(?m)^weaklink \w+ shop.yaml.*", TUTORIAL)
     assert run(sweep.replace("--fail-fast", "")) == (EXIT_FAILED, ["DOUBLED", "LOST"])
 
-    shop, headers = tmp_path / "shop.py", re.compile(r"headers = .*")
+    shop = tmp_path / "shop.py"
+    headers = re.compile(r"headers = .*")
     shop.write_text(headers.sub(headers.findall(TUTORIAL)[0], shop.read_text()))
     assert run(regression_test) == (EXIT_FAILED, ["LOST"])
     assert run(accept)[0] == EXIT_OK

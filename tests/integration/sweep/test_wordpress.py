@@ -80,4 +80,4 @@ def test_insert_of_a_comment_is_among_the_first_five_steps(
 
     assert main(["sweep", str(plan), "--list", "--time-limit", "10s"]) == EXIT_OK
     labels = re.findall(r"(?:[A-Z]{3,} )+\S+|\bconnect\b", capsys.readouterr().out)
-    assert "INSERT INTO wp_comments" in [*dict.fromkeys(labels)][:5]
+    assert "INSERT INTO wp_comments" in list(dict.fromkeys(labels))[:5]

@@ -16,7 +16,8 @@ from tests.integration.verdicts.ticket_plans import CHECKS, STYLES, Names, Scena
 from tests.support.suites_plugin import list_seed_params
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
-APPLICATIONS, RENAMINGS = 250, 8
+APPLICATIONS = 250
+RENAMINGS = 8
 
 # Words to which a tool might attach a meaning.
 OPERATIONS = [
@@ -32,7 +33,8 @@ TEXTS = ["not found", "error", "no such ticket", "READONLY", "ok", "timeout", "n
 
 
 def draw_names(rng: random.Random) -> Names:
-    operations, paths = rng.sample(OPERATIONS, 2), rng.sample(PATHS, 2)
+    operations = rng.sample(OPERATIONS, 2)
+    paths = rng.sample(PATHS, 2)
     return Names(*operations, *paths, *rng.sample(MEMBERS, 4), rng.choice(TEXTS))
 
 
@@ -41,7 +43,7 @@ def draw_names(rng: random.Random) -> Names:
 def test_renaming_never_switches_the_verdict(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     original = Scenario(
-        check=rng.choice([*CHECKS]),
+        check=rng.choice(list(CHECKS)),
         fault=rng.choice(["none", "step"]),
         defect=rng.choice(["", "drops writes"]),
         style=rng.choice(STYLES),

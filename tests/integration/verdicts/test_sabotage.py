@@ -12,14 +12,15 @@ from tests.support.suites_plugin import list_seed_params
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.history.history import History
 
-RUNS, CONTROL_RUNS = 200, 57
+RUNS = 200
+CONTROL_RUNS = 57
 WORKLOAD = {"rate": 15, "time_limit": "5s"}
 LATEST_ONSET = 60  # The workload buys about 75 tickets if it does nothing else.
 
 
 def pick_check_and_fault(seed: int) -> tuple[str, str]:
     """Return a different pair for each seed. The two lists have coprime lengths."""
-    return [*CHECKS][seed % len(CHECKS)], [*FAULTS][seed % len(FAULTS)]
+    return list(CHECKS)[seed % len(CHECKS)], list(FAULTS)[seed % len(FAULTS)]
 
 
 def is_observed(scenario: Scenario, history: History) -> bool:
@@ -33,7 +34,8 @@ def is_observed(scenario: Scenario, history: History) -> bool:
     calls = [call for call in history.calls if call.invoke.f == observer]
     fault_times = [op.time for op in history.ops if op.process == "nemesis"]
     if scenario.fault != "step" and fault_times:
-        first, last = fault_times[0], fault_times[-1]
+        first = fault_times[0]
+        last = fault_times[-1]
         calls = [c for c in calls if c.is_ok or c.end_time < first or c.invoke.time > last]
     if observer == "buy" and place != "request" and not is_write_defect:
         calls = [call for call in calls if call.is_ok]

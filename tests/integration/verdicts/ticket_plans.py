@@ -170,7 +170,8 @@ _PYTHON_HEADERS = {
 def run_scenario(scenario: Scenario, parent: Path, **keys: Any) -> tuple[RunResult, History]:
     """Simulate a scenario in a new directory under `parent`. `keys` are added to its plan."""
     directory = Path(mkdtemp(dir=parent))
-    check, names = CHECKS[scenario.check], asdict(scenario.names)
+    check = CHECKS[scenario.check]
+    names = asdict(scenario.names)
     plan = {"system": _build_system(scenario), "driver": "sim", "concurrency": 2, **keys}
     if fault := FAULTS[scenario.fault]:
         plan["nemesis"] = fault

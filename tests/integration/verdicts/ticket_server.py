@@ -83,7 +83,7 @@ class Handler(BaseHTTPRequestHandler):
         if last.isdigit():
             self.reply(*show(int(last)))
         else:
-            self.reply(200, add_remark({NAMES["list"]: [*TICKETS]}, 0))
+            self.reply(200, add_remark({NAMES["list"]: list(TICKETS)}, 0))
 
     def reply(self, status: int, body: Any) -> None:
         if SCENARIO["defect"] == "stays down" and max(TICKETS, default=0) >= SCENARIO["onset"]:

@@ -257,7 +257,8 @@ def concatenate_examples(
     ops: list[Op] = []
     anomalies: list[Anomaly] = []
     for history, anomaly in examples:
-        offset, start = len(ops), ops[-1].time + SECOND if ops else 0
+        offset = len(ops)
+        start = ops[-1].time + SECOND if ops else 0
         for op in history.ops:
             process = (
                 op.process + 100 * len(anomalies) if isinstance(op.process, int) else op.process

@@ -143,7 +143,8 @@ class ManualChain:
 
     def drop_all(self) -> list[Any]:
         """Drop and return all messages in flight."""
-        dropped, self.in_flight = [message for _, _, message in self.in_flight], []
+        dropped = [message for _, _, message in self.in_flight]
+        self.in_flight = []
         return dropped
 
     def tick(self, *names: str) -> None:
@@ -241,5 +242,7 @@ def _find_key_in_chain(chain_id: int, exclude: str = "") -> str:
     return next(key for key in keys if layout.chain_id_for_key(key) == chain_id and key != exclude)
 
 
-X, Y = _find_key_in_chain(0), _find_key_in_chain(1)
-X2, Y2 = _find_key_in_chain(0, X), _find_key_in_chain(1, Y)
+X = _find_key_in_chain(0)
+Y = _find_key_in_chain(1)
+X2 = _find_key_in_chain(0, X)
+Y2 = _find_key_in_chain(1, Y)

@@ -16,7 +16,9 @@ def parse_micro_ops(text: str) -> list[list[Any]]:
     """Parse the compact notation into completed micro-operations."""
     micro_ops: list[list[Any]] = []
     for token in text.split():
-        f, key, digits = token[0], token[1], [int(digit) for digit in token[2:]]
+        f = token[0]
+        key = token[1]
+        digits = [int(digit) for digit in token[2:]]
         micro_ops += [["append", key, digits[0]]] if f == "a" else [["r", key, digits]]
     return micro_ops
 

@@ -43,8 +43,10 @@ def run_generator(
     history: list[Op] = []
     interpreter = Interpreter(generator, concurrency, history.append)
     queue: list[tuple[int, int, Op | None]] = []
-    sequence, rng = count(), Random(seed)
-    now, wake_time = 0, -1
+    sequence = count()
+    rng = Random(seed)
+    now = 0
+    wake_time = -1
     commands = interpreter.start(0)
     while True:
         for command in commands:
@@ -69,7 +71,8 @@ def run_generator(
 
 def get_invocations(history: list[Op]) -> list[Op]:
     """Return the client invocations and the first event of each nemesis pair."""
-    invoked, pending_faults = [], set()
+    invoked = []
+    pending_faults = set()
     for op in history:
         if op.type == INVOKE:
             invoked.append(op)

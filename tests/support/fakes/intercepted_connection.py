@@ -17,7 +17,8 @@ class FakeConnection:
     """An intercepted connection that accumulates what each end receives."""
 
     def __init__(self, source: str = "worker", chunk_size: int = 1 << 20) -> None:
-        self.link, self.chunk_size = (source, "api"), chunk_size
+        self.link = (source, "api")
+        self.chunk_size = chunk_size
         self.affected: list[Any] = []
         self.faults = StepTracker({}, self.affected.append)
         self.random = Random(0).random

@@ -92,7 +92,8 @@ class FakeFaultCluster:
 
     def view(self) -> ClusterView:
         roles = {node: role for node, role in self.roles.items() if node in self.up}
-        up, paused = frozenset(self.up), frozenset(self.paused)
+        up = frozenset(self.up)
+        paused = frozenset(self.paused)
         return ClusterView(
             self.nodes, self.managers, up, paused, roles, self.members, self.node_faults.active
         )
@@ -174,7 +175,8 @@ class FakeFaultCluster:
         return ActionResult(True)
 
     def _wipe(self, node: str) -> ActionResult:
-        record_count, self.disks[node] = self.disks[node], 0
+        record_count = self.disks[node]
+        self.disks[node] = 0
         if node in self.members:
             self.wiped_members.add(node)
         return ActionResult(True, "", {"records": record_count})

@@ -71,7 +71,9 @@ class _RecipeDriver:
         seed: int,
         generator: gen.Generator,
     ) -> None:
-        self._workload, self._simulation, self._seed = workload, simulation, seed
+        self._workload = workload
+        self._simulation = simulation
+        self._seed = seed
         self._interpreter = Interpreter(generator, concurrency, lambda op: None)
         self._wake_id = 0
         self._is_finished = False
@@ -113,7 +115,8 @@ class _RecipeDriver:
     def _invoke(self, op: Op) -> None:
         name = f"c{op.process}"
         if name not in self._simulation.clients:
-            rng, wrap = Random(f"{self._seed} {name}"), self._workload.wrap_client
+            rng = Random(f"{self._seed} {name}")
+            wrap = self._workload.wrap_client
             self._simulation.add_client(
                 name, lambda client: wrap(client, name, rng) if wrap else client
             )

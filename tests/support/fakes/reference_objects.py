@@ -22,7 +22,8 @@ class OperationRejectedError(Exception):
 
     def __init__(self, code: str, observed: Any = UNSET) -> None:
         super().__init__(code)
-        self.code, self.observed = code, observed
+        self.code = code
+        self.observed = observed
 
 
 class ReferenceObject(Protocol):
@@ -40,7 +41,8 @@ class ReferenceObject(Protocol):
 
 class ReferenceVersionedRegister:
     def __init__(self, rng: random.Random) -> None:
-        self.value, self.version = None, 0
+        self.value = None
+        self.version = 0
         self.result_format = rng.choice(("version", "pair", "nothing", "any"))
         self.rng = rng
 
@@ -216,12 +218,10 @@ class ReferenceLock:
         max_holds: int = 1,
         expires: bool = False,
     ) -> None:
-        self.rng, self.has_tokens, self.max_holds, self.expires = (
-            rng,
-            has_tokens,
-            max_holds,
-            expires,
-        )
+        self.rng = rng
+        self.has_tokens = has_tokens
+        self.max_holds = max_holds
+        self.expires = expires
         self.owner: int | None = None
         self.hold_count = self.token = 0
         self.token_by_process: dict[int, int] = {}
@@ -234,7 +234,8 @@ class ReferenceLock:
 
     def apply(self, process: int, f: str, value: Any, key: Any) -> Any:
         if self.expires and self.rng.random() < 0.3:
-            self.owner, self.hold_count = None, 0
+            self.owner = None
+            self.hold_count = 0
         if f == "acquire":
             if self.owner not in (None, process) or self.hold_count == self.max_holds:
                 raise OperationRejectedError("busy")
@@ -254,7 +255,8 @@ class ReferenceLock:
 
 class ReferenceSemaphore:
     def __init__(self, rng: random.Random, permits: int) -> None:
-        self.permits, self.acquired = permits, 0
+        self.permits = permits
+        self.acquired = 0
 
     def random_op(self, rng: random.Random, process: int) -> tuple[str, Any, Any]:
         return rng.choice(("acquire", "acquire", "release")), rng.choice((None, 1, 2)), UNSET

@@ -205,7 +205,9 @@ def generate_history(
 
 class _TxnSimulation:
     def __init__(self, store: SerializableStore, rng: Random, profile: TxnClientProfile) -> None:
-        self.store, self.rng, self.profile = store, rng, profile
+        self.store = store
+        self.rng = rng
+        self.profile = profile
         self.ops: list[Op] = []
         self.clients = [_TxnClient(i) for i in range(profile.processes)]
         self.append_count = 0
@@ -236,7 +238,8 @@ class _TxnSimulation:
         client.invocation = invoke("txn", micro_ops, process=client.process)
         should_abort = self.rng.random() < self.profile.abort_probability
         client.steps = self.store.run(micro_ops, should_abort)
-        client.result, client.is_finished = None, False
+        client.result = None
+        client.is_finished = False
         self.record(client.invocation)
 
     def random_micro_op(self) -> ListMicroOp:

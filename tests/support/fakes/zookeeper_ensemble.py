@@ -70,7 +70,8 @@ class EnsembleRequest:
     """A pending request of a session."""
 
     def __init__(self, op: Op, seq: int) -> None:
-        self.op, self.seq = op, seq
+        self.op = op
+        self.seq = seq
         self.log_entry: dict[str, Any] | None = None  # Set once the request is in the log.
         self.outcome: Any = None
         self.is_abandoned = False
@@ -78,7 +79,9 @@ class EnsembleRequest:
 
 class EnsembleSession:
     def __init__(self, id_: str, server: EnsembleServer, processes: list[int]) -> None:
-        self.id, self.server, self.processes = id_, server, processes
+        self.id = id_
+        self.server = server
+        self.processes = processes
         self.queue: list[EnsembleRequest] = []
         self.seq = 0
         self.min_read_index = 0  # Reads wait until the server has applied this index.
@@ -98,13 +101,12 @@ class FakeZkEnsemble:
         paths: int = 4, read_ratio: float = 0.5,
     ) -> None:  # fmt: skip
         self.rng = random.Random(seed)
-        self.bug, self.timeout_probability, self.expiry_probability, self.move_probability = (
-            bug,
-            unknown,
-            expiry_probability,
-            move_probability,
-        )
-        self.path_count, self.read_ratio = paths, read_ratio
+        self.bug = bug
+        self.timeout_probability = unknown
+        self.expiry_probability = expiry_probability
+        self.move_probability = move_probability
+        self.path_count = paths
+        self.read_ratio = read_ratio
         self.ops: list[Op] = []
         self.time = 0
         self.log: list[dict[str, Any]] = []
@@ -242,7 +244,8 @@ class FakeZkEnsemble:
         rng = self.rng
         self.value_counter += 1
         if rng.random() < 0.1:
-            f, key = rng.choice(("read", "write")), rng.randrange(2)
+            f = rng.choice(("read", "write"))
+            key = rng.randrange(2)
             return f, None if f == "read" else self.value_counter, key
         if rng.random() < self.read_ratio:
             f = rng.choice(("exists", "getData", "getChildren", "getData", "sync"))
@@ -265,11 +268,9 @@ class FakeZkEnsemble:
 
     def _random_update(self) -> list[Any]:
         rng = self.rng
-        roll, path, data = (
-            rng.random(),
-            self._random_path(),
-            self.value_counter * 10 + rng.randrange(10),
-        )
+        roll = rng.random()
+        path = self._random_path()
+        data = self.value_counter * 10 + rng.randrange(10)
         if roll < 0.15:
             return ["create", f"/q{rng.randrange(2)}/s-", data, rng.choice(("s", "es"))]
         if roll < 0.45:
@@ -321,16 +322,19 @@ class FakeZkEnsemble:
         elif op.f == "write":
             path = f"/k{op.key}"
             if path in self.leader.znodes:
-                type_, value = "setData", [path, op.value, -1]
+                type_ = "setData"
+                value = [path, op.value, -1]
             else:
-                type_, value = "create", [path, op.value]
+                type_ = "create"
+                value = [path, op.value]
             request.log_entry = self._append_entry(session.id, request.seq, type_, value)
         elif not (self.bug == "acknowledged-then-lost" and self._try_lose_write(session, request)):
             request.log_entry = self._append_entry(session.id, request.seq, op.f, op.value)
 
     def _try_lose_write(self, session: EnsembleSession, request: EnsembleRequest) -> bool:
         """Acknowledge a setData and lose it in a leader change. Return False if not possible."""
-        op, index = request.op, len(self.log) + 1
+        op = request.op
+        index = len(self.log) + 1
         is_up_to_date = session.server.applied == len(self.log)
         is_first = session.queue[:1] == [request]
         if op.f != "setData" or not is_first or not is_up_to_date:
@@ -349,7 +353,9 @@ class FakeZkEnsemble:
         return True
 
     def _try_respond(self, session: EnsembleSession, request: EnsembleRequest) -> bool:
-        server, op, entry = session.server, request.op, request.log_entry
+        server = session.server
+        op = request.op
+        entry = request.log_entry
         if entry is not None:
             responds_early = self.bug == "read-passes-own-write"
             if server.applied < entry["index"] and not responds_early:
@@ -368,7 +374,8 @@ class FakeZkEnsemble:
     def _respond_to_write(
         self, session: EnsembleSession, request: EnsembleRequest, entry: dict[str, Any]
     ) -> None:
-        outcome, op = self.outcomes[entry["index"] - 1], request.op
+        outcome = self.outcomes[entry["index"] - 1]
+        op = request.op
         fields = {
             "node": session.server.name, "session": session.id, "seq": request.seq,
             "position": entry["position"],
@@ -398,7 +405,8 @@ class FakeZkEnsemble:
         return True
 
     def _respond_to_read(self, session: EnsembleSession, request: EnsembleRequest) -> None:
-        server, op = session.server, request.op
+        server = session.server
+        op = request.op
         path = op.value[0] if isinstance(op.value, list) else op.value
         watch = isinstance(op.value, list) and op.value[1]
         if op.f == "read":
@@ -637,7 +645,8 @@ class FakeZkEnsemble:
                     session.processes.remove(request.op.process)
                     session.processes.append(self._new_process())
         session.queue = []
-        processes, session.processes = session.processes, []
+        processes = session.processes
+        session.processes = []
         self._open_session(processes)
 
     def history(self, *, dumps: bool = True) -> History:

@@ -161,7 +161,8 @@ class FakeZkServer:
                 )
             return
         self.request_counts[message.f] += 1
-        value, error = None, None
+        value = None
+        error = None
         try:
             if not session.is_alive:
                 raise FakeZkError("session-expired")
@@ -214,7 +215,8 @@ class FakeZkServer:
         if f != "multi":
             return self._write(session, [f, *value], position, now)
         encoded = json.encode(value)  # For atomicity, try the operations on a copy first.
-        scratch, scratch_session = self._copy(), FakeZkSession(session.name, "", 0, now, {})
+        scratch = self._copy()
+        scratch_session = FakeZkSession(session.name, "", 0, now, {})
         for i, sub_op in enumerate(json.decode(encoded)):
             try:
                 scratch._write(scratch_session, sub_op, position, now)
@@ -244,7 +246,8 @@ class FakeZkServer:
         f, path, *args = sub_op
         if f == "create":
             return self._create(session, path, args, position, now)
-        znode, version = self.znodes.get(path), args[-1]
+        znode = self.znodes.get(path)
+        version = args[-1]
         if znode is None:
             raise FakeZkError("no-node")
         if version not in (-1, znode.version):
@@ -258,7 +261,8 @@ class FakeZkServer:
             self._remove(path, position)
         elif f == "setData":
             znode.data, znode.version = args[0], znode.version + 1
-            znode.mzxid, znode.mtime_ms = position, now // MS
+            znode.mzxid = position
+            znode.mtime_ms = now // MS
             self._fire_watches(self._data_watches, path, "changed")
             return znode.stat()
         return None
@@ -281,7 +285,8 @@ class FakeZkServer:
         znode.children = {}
         self.znodes[created_path] = znode
         parent.children[created_path.rpartition("/")[2]] = None
-        parent.cversion, parent.pzxid = parent.cversion + 1, position
+        parent.cversion = parent.cversion + 1
+        parent.pzxid = position
         if owner:
             session.ephemerals[created_path] = None
         self._fire_watches(self._data_watches, created_path, "created")
@@ -296,7 +301,8 @@ class FakeZkServer:
             return
         parent = self.znodes[parent_path(path)]
         del parent.children[path.rpartition("/")[2]]
-        parent.cversion, parent.pzxid = parent.cversion + 1, position
+        parent.cversion = parent.cversion + 1
+        parent.pzxid = position
         self._fire_watches(self._data_watches, path, "deleted")
         self._fire_watches(self._child_watches, path, "deleted")
         self._fire_watches(self._child_watches, parent_path(path), "child")
@@ -316,8 +322,11 @@ class FakeZkClient:
     """A client state machine for the fake server. It supports pipelined operations."""
 
     def __init__(self, client_id: str, timeout: Nanos | None, ping_interval: Nanos | None) -> None:
-        self._client_id, self._timeout, self._ping_interval = client_id, timeout, ping_interval
-        self._generation, self._seq = 0, 0
+        self._client_id = client_id
+        self._timeout = timeout
+        self._ping_interval = ping_interval
+        self._generation = 0
+        self._seq = 0
         self._session: str | None = None
         self._pending: dict[int, Op] = {}
 
@@ -360,7 +369,8 @@ class FakeZkClient:
             if message.error != "session-expired":
                 return effects
         effects.append(self._make_session_event("expired", source))
-        self._generation, self._session = self._generation + 1, None
+        self._generation = self._generation + 1
+        self._session = None
         return effects
 
     def _make_session_event(self, state: str, source: NodeId) -> Effect:
@@ -386,7 +396,8 @@ class FakeZkClient:
         if self._timeout:
             effects.insert(0, CancelTimer(f"fake-{response.seq}"))
         if op.f == "close":
-            self._generation, self._session = self._generation + 1, None
+            self._generation = self._generation + 1
+            self._session = None
         return effects
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
@@ -406,7 +417,8 @@ class FakeZkClient:
             complete = fail if other.f in READ_OPERATIONS else info
             effects.append(CompleteOp(complete(other, "connection-lost")))
         self._pending.clear()
-        self._generation, self._session = self._generation + 1, None
+        self._generation = self._generation + 1
+        self._session = None
         return effects
 
 
@@ -426,7 +438,9 @@ class FakeZkSimulation:
         self.now: Nanos = 0
         self.clients: dict[str, ClientStateMachine] = {}
         self.on_complete: Callable[[str, Op], None] = lambda client, op: None
-        self._latency, self._timeout, self._session_timeout = latency, timeout, session_timeout
+        self._latency = latency
+        self._timeout = timeout
+        self._session_timeout = session_timeout
         # Called with the recipient and the message.
         self._should_drop = should_drop
         self._queue: list[tuple[Nanos, int, Callable[[], None]]] = []
@@ -510,7 +524,8 @@ class FakeZkSimulation:
         self._flush_outbox()
 
     def _flush_outbox(self) -> None:
-        outbox, self.server.outbox = self.server.outbox, []
+        outbox = self.server.outbox
+        self.server.outbox = []
         for name, message in outbox:
             if not self._should_drop(name, message):
                 self.schedule(

@@ -147,7 +147,8 @@ class ModelHistoryGenerator:
 
     def _random_failure(self, invocation: Op, is_corrupted: bool) -> Op | None:
         """Return an informative failure, or None if the model has no suitable one."""
-        rng, interpret_failure = self.rng, self.model.interpret_failure
+        rng = self.rng
+        interpret_failure = self.model.interpret_failure
         if not self.model.overrides(Model.interpret_failure):
             return None
         candidates = [*self._state_scalars(self.state), _to_history_value(self.state), UNSET]

@@ -153,7 +153,8 @@ class ModelApplication:
             self._rows[head] = self._load_row(head, {"last": 0}) | {"last": row["id"]}
 
     def _create_row(self, applied: AppliedWrite) -> Row:
-        write, rng = applied.write, self._rng
+        write = applied.write
+        rng = self._rng
         self._sequences[write.table] += rng.randint(33, 999) if self._has_id_gaps else 1
         serial = self._sequences[write.table]
         row: Row = {
@@ -169,7 +170,7 @@ class ModelApplication:
         }
         if applied.is_altered:
             # Among the rows of a background job, only a constant identifies that of the request.
-            column = rng.choice([*WRONG_VALUES]) if write.traffic is Traffic.NONE else "amount"
+            column = rng.choice(list(WRONG_VALUES)) if write.traffic is Traffic.NONE else "amount"
             self.alterations.add(f"wrong {column}")
             row[column] = WRONG_VALUES[column]
         return row

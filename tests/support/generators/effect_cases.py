@@ -127,7 +127,8 @@ class GeneratedEffectCase:
         )
 
     def _inject_fault(self, normal: list[AppliedWrite]) -> list[AppliedWrite]:
-        rng, writes = self._rng, list(normal)
+        rng = self._rng
+        writes = list(normal)
         if self._draw("aborted", 0.35):
             del writes[rng.randrange(len(writes)) :]
         if writes and self._draw("skipped", 0.2):
@@ -149,7 +150,8 @@ class GeneratedEffectCase:
     def _deliver_delayed(self, ingredient: str) -> list[AppliedWrite]:
         if not self._delayed or not self._draw(ingredient, 0.4):
             return []
-        writes, self._delayed = self._delayed, []
+        writes = self._delayed
+        self._delayed = []
         return writes
 
     def _drop_or_add_write(self, writes: list[AppliedWrite]) -> list[AppliedWrite]:
@@ -231,7 +233,8 @@ class GeneratedEffectCase:
         self._delayed = [entry for entry in self._delayed if entry.write not in assigned]
         failed: list[RequestObservation] = []
         while len(failed) < 3:
-            writes, reply = self._start_request(), Reply.SUCCESS
+            writes = self._start_request()
+            reply = Reply.SUCCESS
             if self._draw("faulty probe", 0.6 if failed else 0.25):
                 writes = self._inject_fault(writes)
                 reply = self._rng.choice([Reply.SUCCESS, Reply.ERROR])
@@ -239,7 +242,8 @@ class GeneratedEffectCase:
                 writes[0] = replace(writes[0], is_altered=True)
             else:
                 writes += self._deliver_delayed("late in probe")
-            probe, truth = self._observe(writes, reply), self._summarize()
+            probe = self._observe(writes, reply)
+            truth = self._summarize()
             if reply is Reply.SUCCESS:
                 if not model.predict_probe(truth, may_catch_up=False):
                     return replace(record, failed_probes=tuple(failed), has_recovered=True)

@@ -16,7 +16,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 Json = dict[str, Any]
-PUT, DELETE, RANGE = "put-operation", "delete-operation", "range-operation"
+PUT = "put-operation"
+DELETE = "delete-operation"
+RANGE = "range-operation"
 COMPACTED_ERROR = {"ClientError": "mvcc: required revision has been compacted"}
 FUTURE_REVISION_ERROR = {"ClientError": "mvcc: required revision is a future revision"}
 TIMEOUT_ERROR = {"Error": "context deadline exceeded"}
@@ -34,7 +36,7 @@ def txn_op(kind: str, key: str, value: str = "", lease: int = 0) -> Json:
 def txn_request(
     *success: Json, condition: Json | None = None, failure: Iterable[Json] = ()
 ) -> Json:
-    branches = {"OperationsOnSuccess": [*success], "OperationsOnFailure": [*failure] or None}
+    branches = {"OperationsOnSuccess": list(success), "OperationsOnFailure": list(failure) or None}
     return {
         "Type": "txn",
         "Range": None,
@@ -88,11 +90,14 @@ class ReferenceEtcd:
 
     def copy(self) -> ReferenceEtcd:
         other = ReferenceEtcd()
-        other.states, other.leases, other.compacted = self.states[:], self.leases, self.compacted
+        other.states = self.states[:]
+        other.leases = self.leases
+        other.compacted = self.compacted
         return other
 
     def apply(self, request: Json) -> Json:
-        keys, response = dict(self.states[-1]), {}
+        keys = dict(self.states[-1])
+        response = {}
         if request["Type"] == "range":
             revision = request["Range"]["Revision"] or len(self.states) - 1
             if not self.compacted <= revision < len(self.states):
@@ -146,7 +151,8 @@ class ReferenceEtcd:
 
     def watch_events(self, request: Json, revision: int) -> list[Json]:
         """Return the events that a watch should receive for one revision."""
-        old, new = self.states[revision - 1], self.states[revision]
+        old = self.states[revision - 1]
+        new = self.states[revision]
         return [
             {
                 "Type": PUT if key in new else DELETE,
@@ -184,7 +190,8 @@ class ReferenceEtcd:
 
 
 def _range_result(keys: dict[str, EtcdKeyValue], request: Json) -> Json:
-    start, end = request["Start"], request["End"]
+    start = request["Start"]
+    end = request["End"]
     names = sorted(key for key in keys if (start <= key < end if end else key == start))
     kvs = [{"Key": key, **keys[key].to_json()} for key in names[: request["Limit"] or None]]
     return {"KVs": kvs, "Count": len(names)}
@@ -220,7 +227,8 @@ def generate_operations(
             response = dict(TIMEOUT_ERROR)
         else:
             response = store.apply(request)
-        call, returned = 10 * number + 40 - rng.randrange(30), 10 * number + 40 + rng.randrange(30)
+        call = 10 * number + 40 - rng.randrange(30)
+        returned = 10 * number + 40 + rng.randrange(30)
         yield {
             "ClientId": number % 8,
             "Input": request,
@@ -231,7 +239,8 @@ def generate_operations(
 
 
 def _random_request(store: ReferenceEtcd, rng: Random, keys: str, value: str, number: int) -> Json:
-    roll, key = rng.random(), rng.choice(keys)
+    roll = rng.random()
+    key = rng.choice(keys)
     past_revision = max(1, len(store.states) - rng.randrange(4))
     lease = min(store.leases, default=0)
 
@@ -267,13 +276,15 @@ def _random_request(store: ReferenceEtcd, rng: Random, keys: str, value: str, nu
 
 def generate_small_report(seed: int) -> tuple[list[Json], list[Json]]:
     """Return the operations and watches of a small report, corrupted two times in three."""
-    rng, store = Random(seed), ReferenceEtcd()
-    lost, values = rng.choice((0, 0.3, 0.6)), rng.choice((0, 2))
-    ops = [
-        *generate_operations(
+    rng = Random(seed)
+    store = ReferenceEtcd()
+    lost = rng.choice((0, 0.3, 0.6))
+    values = rng.choice((0, 2))
+    ops = list(
+        generate_operations(
             store, rng, rng.randrange(3, 11), rng.choice(("ab", "abc")), lost, values
         )
-    ]
+    )
     watches = []
     for _ in range(rng.randrange(3)):
         first = rng.choice((1, rng.randrange(1, len(store.states))))
@@ -289,7 +300,8 @@ def generate_small_report(seed: int) -> tuple[list[Json], list[Json]]:
 
 
 def _corrupt_report(rng: Random, ops: list[Json], watches: list[Json]) -> None:
-    roll, op = rng.random(), rng.choice(ops[1:] or ops)
+    roll = rng.random()
+    op = rng.choice(ops[1:] or ops)
     responses = rng.choice(watches)["Responses"] if watches else []
     if roll < 0.15 and len(ops) > 2:
         ops.remove(op)
@@ -310,9 +322,9 @@ def _corrupt_report(rng: Random, ops: list[Json], watches: list[Json]) -> None:
             if _requested_revision(op)
             else op["Output"]
         )
-    elif leaves := [
-        *_mutable_fields(responses if roll < 0.75 and responses else [op["Output"], op["Input"]])
-    ]:
+    elif leaves := list(
+        _mutable_fields(responses if roll < 0.75 and responses else [op["Output"], op["Input"]])
+    ):
         container, name = rng.choice(leaves)
         old = container[name]
         if isinstance(old, bool | str):
@@ -353,7 +365,8 @@ def is_valid_by_brute_force(ops: list[Json], watches: list[Json]) -> bool:
             return True
         for i in remaining:
             if not return_times or ops[i]["Call"] <= min(return_times):
-                next_store, response = store.copy(), ops[i]["Output"]
+                next_store = store.copy()
+                response = ops[i]["Output"]
                 matches = next_store.apply(ops[i]["Input"]) == response or "Error" in response
                 if matches and search(next_store, remaining - {i}):
                     return True
@@ -364,7 +377,8 @@ def is_valid_by_brute_force(ops: list[Json], watches: list[Json]) -> bool:
 
 def _is_watch_valid(store: ReferenceEtcd, watch: Json) -> bool:
     request = watch["Request"]
-    next_revision, last_revision = request["Revision"], 0
+    next_revision = request["Revision"]
+    last_revision = 0
     for response in watch["Responses"]:
         events = response["Events"] or []
         end_revision = events[-1]["Revision"] if events else response["Revision"]
@@ -379,7 +393,8 @@ def _is_watch_valid(store: ReferenceEtcd, watch: Json) -> bool:
             for event in store.watch_events(request, revision)
         ]:
             return False
-        next_revision, last_revision = max(next_revision, end_revision + 1), end_revision
+        next_revision = max(next_revision, end_revision + 1)
+        last_revision = end_revision
     return True
 
 

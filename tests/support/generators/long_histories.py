@@ -16,14 +16,16 @@ def write_stale_read(path: Path, op_count: int, *, stale_value: int = ONCE_WRITT
     ONCE_WRITTEN_VALUE is written after 80% of the operations. After 90%, one client writes 0 and
     then reads `stale_value`. Otherwise the clients work in rounds of concurrent operations.
     """
-    rng, state, rounds = Random(0), None, op_count // 5
+    rng = Random(0)
+    state = None
+    rounds = op_count // 5
     with path.open("w") as file:
         time = 0
 
         def run_round(requests: list[tuple[str, Any]], stale: bool = False) -> None:
             nonlocal state, time
             events = [(process, "invoke", *request) for process, request in enumerate(requests)]
-            for process, (f, value) in rng.sample([*enumerate(requests)], len(requests)):
+            for process, (f, value) in rng.sample(list(enumerate(requests)), len(requests)):
                 is_ok = f != "cas" or state == value[0]
                 state = value if f == "write" else value[1] if f == "cas" and is_ok else state
                 result = (stale_value if stale else state) if f == "read" else value
@@ -46,13 +48,15 @@ def write_stale_read(path: Path, op_count: int, *, stale_value: int = ONCE_WRITT
 
 
 def _draw_request(rng: Random) -> tuple[str, Any]:
-    old, new = rng.randrange(5), rng.randrange(5)
+    old = rng.randrange(5)
+    new = rng.randrange(5)
     return rng.choice([("read", None), ("write", new), ("cas", [old, new])])
 
 
 def write_forgotten_appends(path: Path, txn_count: int) -> Path:
     """Write list-append transactions of one client against a store that forgets every append."""
-    rng, append_counts = Random(0), [0] * 10
+    rng = Random(0)
+    append_counts = [0] * 10
     with path.open("w") as file:
         for index in range(txn_count):
             request: list[list[Any]] = []

@@ -131,7 +131,8 @@ def draw_scenario(rng: random.Random, *, is_sequential: bool = False) -> Scenari
     form = rng.choices(list(FORMS), list(FORMS.values()))[0]
     kind = "eventually" if form.startswith("lookup") else rng.choice(("always", "eventually"))
     if behavior == "crawls":
-        form, kind = rng.choice(("empty", "number", "minimum", "maximum")), "eventually"
+        form = rng.choice(("empty", "number", "minimum", "maximum"))
+        kind = "eventually"
     has_unique_ids = form.startswith("lookup") or behavior == "reuses ids"
     scenario = Scenario(
         behavior,
@@ -196,7 +197,9 @@ def _store_orders(rng: random.Random, scenario: Scenario) -> None:
 
 
 def _inject_behavior(rng: random.Random, scenario: Scenario) -> None:
-    requests, rows, discrepancies = scenario.requests, scenario.rows, scenario.discrepancies
+    requests = scenario.requests
+    rows = scenario.rows
+    discrepancies = scenario.discrepancies
     acknowledged = [
         row for row in rows if row.request and requests[row.request - 1].outcome == "ok"
     ]

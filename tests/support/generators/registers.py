@@ -36,7 +36,9 @@ STALE_READ, REORDERED_READS, WRONGLY_FAILED_CAS, DOUBLE_CAS = VIOLATION_KINDS = 
     "refused",
     "twice",
 )
-MEAN_THINK_MS, MEAN_LATENCY_MS, QUIET_WINDOW_MS = 0.1, 1.0, 2.0
+MEAN_THINK_MS = 0.1
+MEAN_LATENCY_MS = 1.0
+QUIET_WINDOW_MS = 2.0
 WINDOW_CANDIDATES = 100  # Operations, from the middle on, to try as the start of a window.
 
 
@@ -102,7 +104,8 @@ class GeneratedHistory(Struct, frozen=True):
         for op in self.operations:
             process = op.client + self.shape.clients * incarnations.get(op.client, 0)
             key = op.key if keyed else UNSET
-            call, ret = round(op.call * 1e6), round(op.ret * 1e6)
+            call = round(op.call * 1e6)
+            ret = round(op.ret * 1e6)
             events.append((op.call, 0, Op(-1, call, process, INVOKE, op.f, op.value, UNSET, key)))
             error: Any = UNSET
             if op.type == INFO:
@@ -224,7 +227,8 @@ class _ViolationWindow:
 
     def _find_window(self, i: int) -> tuple[int, ...] | None:
         """Find a window that starts with operation `i`, ordered as in the module docstring."""
-        operations, end = self._operations, len(self._operations)
+        operations = self._operations
+        end = len(self._operations)
         j = self._first_call_after(operations[i].ret)
         if j >= end:
             return None
@@ -261,7 +265,9 @@ class _ReferenceRegisters:
         scripted_step = self._script.get(i)
         if scripted_step is not None:
             return scripted_step(operations[i])
-        op, rng, window = operations[i], self._rng, self._window
+        op = operations[i]
+        rng = self._rng
+        window = self._window
         op.f = rng.choice(self._operations)
         is_lost = rng.random() < self._shape.unknown
         if is_lost:
@@ -284,7 +290,8 @@ class _ReferenceRegisters:
 
     def _choose_arguments(self, op: GeneratedOp, is_stable: bool) -> None:
         """Choose the value to write and, for a compare-and-set, the expected value."""
-        rng, state = self._rng, self._states[op.key]
+        rng = self._rng
+        state = self._states[op.key]
         new = self._new_value()
         if op.f == "write":
             op.value = op.result = new
@@ -329,11 +336,15 @@ class _ReferenceRegisters:
     def _make_script(self) -> list[Callable[[GeneratedOp], bool]]:
         """Return one function per window operation, in the order of `window.indices`."""
         values = self._shape.values
-        a, b, c = -1, -2, -3
+        a = -1
+        b = -2
+        c = -3
         if values is not None and self._shape.quiet:
             a, b, c = self._rng.sample(range(values), 3)
         elif values is None:
-            a, b, c = self._new_value(), self._new_value(), self._new_value()
+            a = self._new_value()
+            b = self._new_value()
+            c = self._new_value()
         kind = self._window.kind if self._window else None
         if kind == STALE_READ:
             return [_scripted_write(self, a), _scripted_write(self, b), _scripted_read(a)]
@@ -360,7 +371,9 @@ class _ReferenceRegisters:
 
 def _scripted_write(register: _ReferenceRegisters, value: Any) -> Callable[[GeneratedOp], bool]:
     def apply(op: GeneratedOp) -> bool:
-        op.f, op.value, op.result = "write", value, value
+        op.f = "write"
+        op.value = value
+        op.result = value
         register._set(0, value)
         return True
 
@@ -369,7 +382,9 @@ def _scripted_write(register: _ReferenceRegisters, value: Any) -> Callable[[Gene
 
 def _scripted_read(value: Any, is_correct: bool = False) -> Callable[[GeneratedOp], bool]:
     def apply(op: GeneratedOp) -> bool:
-        op.f, op.value, op.result = "read", None, value
+        op.f = "read"
+        op.value = None
+        op.result = value
         return is_correct
 
     return apply
@@ -384,8 +399,11 @@ def _scripted_cas(
     is_wrong: bool = False,
 ) -> Callable[[GeneratedOp], bool]:
     def apply(op: GeneratedOp) -> bool:
-        op.f, op.value, op.result = "cas", [old, new], [old, new]
-        op.type, op.observed = type_, observed
+        op.f = "cas"
+        op.value = [old, new]
+        op.result = [old, new]
+        op.type = type_
+        op.observed = observed
         if type_ == FAIL or is_wrong:
             return False
         register._set(0, new)

@@ -91,7 +91,8 @@ def wing_gong_search(model: Any, ops: Sequence[Operation]) -> Iterator[bool | No
         if linearized & required_mask == required_mask:
             yield True
             return
-        earliest_return, successors = 1 << 62, []
+        earliest_return = 1 << 62
+        successors = []
         for i, (bit, call, ret, f, value, result) in enumerate(remaining):
             if call > earliest_return:
                 break

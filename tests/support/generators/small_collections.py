@@ -30,7 +30,9 @@ class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
     def _complete_op(
         self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        f, value, process = invocation.f, invocation.value, invocation.process
+        f = invocation.f
+        value = invocation.value
+        process = invocation.process
         if self.model_name == "set":
             return self._complete_set_op(state, invocation, ret, is_wrong)
         if f == self.model.put_op:
@@ -42,7 +44,8 @@ class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
         self, state: Any, invoke: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """Complete a take. A wrong one returns another value or empty, and may have no effect."""
-        rng, f = self.rng, invoke.f
+        rng = self.rng
+        f = invoke.f
         states = sorted(state, key=repr) if isinstance(state, frozenset) else [state]
         elements = [value for candidate in states for value in candidate]
         legal_results = [
@@ -64,7 +67,9 @@ class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
         self, state: Any, invoke: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """Complete a set operation. A wrong read has one element too many or too few."""
-        rng, f, value = self.rng, invoke.f, invoke.value
+        rng = self.rng
+        f = invoke.f
+        value = invoke.value
         if f in ("add", "remove"):
             error = "present" if f == "add" else "absent"
             if (value in state) == (f == "add") and rng.random() < 0.5:

@@ -107,7 +107,8 @@ def perturb_one_op(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[T
         return perturb_ops(rng, model, ops)
     ops = list(ops)
     start = rng.randrange(len(takes) - 3)
-    i, j = takes[start], takes[start + rng.randint(1, 3)]
+    i = takes[start]
+    j = takes[start + rng.randint(1, 3)]
     if rng.random() < 0.5:
         ops[i], ops[j] = (*ops[i][:4], ops[j][4]), (*ops[j][:4], ops[i][4])
     else:

@@ -59,7 +59,8 @@ class UniqueRegisterGenerator:
             call = free_at[p] + rng.expovariate(3.0)
             free_at[p] = call + rng.expovariate(1.0) * mean_latency
             events += [(call, 0, i), (free_at[p], 1, i)]
-        calls, rets = [0] * count, [0] * count
+        calls = [0] * count
+        rets = [0] * count
         for rank, (_, is_return, i) in enumerate(sorted(events)):
             (rets if is_return else calls)[i] = rank
         return sorted(zip(calls, rets, strict=True))
@@ -67,10 +68,8 @@ class UniqueRegisterGenerator:
     def _generate_op(self, state: Any) -> tuple[Any, tuple[str, Any, Any, bool]]:
         """Return the next state and (f, value, result, whether the outcome is definite)."""
         rng = self.rng
-        is_wrong, is_definite = (
-            rng.random() < self.corruption_probability,
-            rng.random() >= self.loss_probability,
-        )
+        is_wrong = rng.random() < self.corruption_probability
+        is_definite = rng.random() >= self.loss_probability
         takes_effect = is_definite or rng.random() < 0.6
         if rng.random() < self.read_ratio:
             result = self._random_value() if is_wrong else state

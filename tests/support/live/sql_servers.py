@@ -35,7 +35,8 @@ def _find_program(name: str) -> Path:
 def _serve(
     directory: Path, setup: Sequence[str], command: Sequence[str], ready: str
 ) -> Iterator[None]:
-    prefix, log = RUN_AS_NOBODY_PREFIX if os.geteuid() == 0 else (), directory / "server.log"
+    prefix = RUN_AS_NOBODY_PREFIX if os.geteuid() == 0 else ()
+    log = directory / "server.log"
     subprocess.run([*prefix, *setup], cwd=directory, check=True)
     with (
         log.open("w") as file,
@@ -51,7 +52,8 @@ def _serve(
 
 @contextmanager
 def start_postgres(directory: Path) -> Iterator[SqlServer]:
-    program, port = _find_program("postgres"), find_free_ports("127.0.0.1", 1)[0]
+    program = _find_program("postgres")
+    port = find_free_ports("127.0.0.1", 1)[0]
     setup = [str(program.with_name("initdb")), "-Ddata", "-Upostgres", "-N", "-EUTF8", "--locale=C"]
     command = [str(program), "-Ddata", f"-p{port}", "-k", "", "-F", "--deadlock_timeout=20ms"]
     with _serve(directory, setup, [*command, "--log_statement=all"], "ready to accept"):
@@ -60,7 +62,8 @@ def start_postgres(directory: Path) -> Iterator[SqlServer]:
 
 @contextmanager
 def start_mariadb(directory: Path) -> Iterator[SqlServer]:
-    port, log = find_free_ports("127.0.0.1", 1)[0], directory / "statements.log"
+    port = find_free_ports("127.0.0.1", 1)[0]
+    log = directory / "statements.log"
     options = ["--no-defaults", f"--datadir={directory}/data", "--innodb-log-file-size=8M"]
     setup = [str(_find_program("mariadb-install-db")), *options, "--skip-test-db"]
     setup += ["--auth-root-authentication-method=normal"]

@@ -40,8 +40,11 @@ LINUX_SYMBOLS = {"capset", "memfd_create", "personality", "prctl", "setns", "umo
 LINUX_PATH = re.compile(
     r"/(proc|sys|dev/shm|dev/fuse)(/.*)?|.*bin/(ip|iptables|nft|nsenter|tc|unshare)"
 )
-IP_MINTTL, TCP_INFO, TCP_CLOSE = 21, 11, b"\x07"
-DEFAULT_OPEN_FILES, MAX_OPEN_FILES = 256, 10_240
+IP_MINTTL = 21
+TCP_INFO = 11
+TCP_CLOSE = b"\x07"
+DEFAULT_OPEN_FILES = 256
+MAX_OPEN_FILES = 10_240
 bound_sockets = set()
 
 

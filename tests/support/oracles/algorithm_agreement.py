@@ -134,10 +134,8 @@ def encode_for_search(registered_model: Any, history: History) -> tuple[Any, Seq
     model, split = choose_partitioning(history, registered_model, "key")
     ops_by_key = encode_history(history, model, split).ops_by_key
     if len(ops_by_key) > 1:  # The individual algorithms get the unpartitioned history.
-        model, ops_by_key = (
-            registered_model,
-            encode_history(history, registered_model, None).ops_by_key,
-        )
+        model = registered_model
+        ops_by_key = encode_history(history, registered_model, None).ops_by_key
     ops: Sequence[Operation] = ops_by_key[0] if ops_by_key else []
     return model.specialize([op.f for op in ops]), ops
 

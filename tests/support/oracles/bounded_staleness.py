@@ -32,7 +32,8 @@ def is_within_staleness_bounds(
     model = KvModel().specialize([call.invoke.f for call in calls])
     updates = []
     for call in calls:
-        op, completion = call.invoke, call.completion
+        op = call.invoke
+        completion = call.completion
         if op.f == "read" or (completion is not None and completion.type == FAIL):
             continue
         is_definite = completion is not None and completion.type == OK
@@ -131,7 +132,8 @@ class StaleHistoryGenerator:
         In some histories, completions include a log position.
         """
         rng = self.rng
-        updates, reads = rng.randint(1, 4), rng.randint(1, 4)
+        updates = rng.randint(1, 4)
+        reads = rng.randint(1, 4)
         intervals = []
         for i in range(updates + reads):
             call = rng.randint(0, MAX_TIME - 1)

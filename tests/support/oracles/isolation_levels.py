@@ -91,7 +91,9 @@ class VisibilityOracle:
     def __init__(
         self, txns: Sequence[OracleTransaction], committed: frozenset[int], level: IsolationLevel
     ) -> None:
-        self.txns, self.committed, self.level = txns, committed, level
+        self.txns = txns
+        self.committed = committed
+        self.level = level
         self.writes = {t: {k: v for f, k, v in txns[t].micro_ops if f == "w"} for t in committed}
         self.writer = {(k, v): t for t in committed for f, k, v in txns[t].micro_ops if f == "w"}
         self.predecessors = {
@@ -99,7 +101,8 @@ class VisibilityOracle:
         }
 
     def _must_precede(self, a: int, b: int) -> bool:
-        first, second = self.txns[a], self.txns[b]
+        first = self.txns[a]
+        second = self.txns[b]
         if self.level.order == NO_ORDER or first.ret == FOREVER:
             return False
         is_session_order = first.process == second.process and first.call < second.call
@@ -314,11 +317,14 @@ def is_valid_schedule(
                 return False
             visible_sets[t] = visible
         return True
-    running, latest_writer, finished = frozenset[int](), dict[Any, int](), frozenset[int]()
+    running = frozenset[int]()
+    latest_writer = dict[Any, int]()
+    finished = frozenset[int]()
     for event in order:
         t = event // 2
         if event % 2:
-            running, finished = running - {t}, finished | {t}
+            running = running - {t}
+            finished = finished | {t}
             latest_writer |= dict.fromkeys(oracle.writes[t], t)
         elif can_start(oracle, t, running, latest_writer, finished):
             running |= {t}
@@ -333,7 +339,8 @@ def is_valid_schedule(
 def generate_txns(seed: int, max_txns: int = 6) -> list[OracleTransaction]:
     """Generate 2 to `max_txns` transactions on up to 3 keys, from up to 4 sessions."""
     rng = Random(seed)
-    count, keys = rng.randint(2, max_txns), rng.randint(1, 3)
+    count = rng.randint(2, max_txns)
+    keys = rng.randint(1, 3)
     corruption_probability = rng.choice([0, 0.1, 0.3, 1])
     write_ratio = rng.choice([0.3, 0.5, 0.7])
     processes = list(range(rng.randint(1, 4)))
@@ -345,7 +352,8 @@ def generate_txns(seed: int, max_txns: int = 6) -> list[OracleTransaction]:
     def run(process: int, number: int) -> Iterator[Any]:
         call = now
         yield None
-        snapshot, micro_ops = dict(store_values), []
+        snapshot = dict(store_values)
+        micro_ops = []
         for i in range(rng.randint(1, 4)):
             key = "xyz"[rng.randrange(keys)]
             if rng.random() < write_ratio:
@@ -407,17 +415,19 @@ def generate_interleaved_txns(seed: int, *, write_locks: bool) -> list[OracleTra
     With `write_locks`, a writer holds its locks until it ends. That is the classic implementation
     of read uncommitted.
     """
-    rng, txns = Random(seed), []
+    rng = Random(seed)
+    txns = []
     values: dict[str, int | None] = dict.fromkeys("xy"[: rng.randint(1, 2)])
     calls: dict[int, int] = {}
     micro_ops: dict[int, list[Any]] = {t: [] for t in range(4)}
     undo: dict[int, dict[str, int | None]] = {t: {} for t in micro_ops}
     now = 0
     while undo:
-        now, t, f, key = now + 2, rng.choice([*undo]), rng.choice("rw"), rng.choice([*values])
+        now, t, f, key = now + 2, rng.choice(list(undo)), rng.choice("rw"), rng.choice(list(values))
         calls.setdefault(t, now)
         if len(micro_ops[t]) == 5 or (micro_ops[t] and rng.random() < 0.1):
-            old_values, outcome = undo.pop(t), rng.choices(["ok", "info", "fail"], [8, 1, 1])[0]
+            old_values = undo.pop(t)
+            outcome = rng.choices(["ok", "info", "fail"], [8, 1, 1])[0]
             if outcome == "fail" or (outcome == "info" and rng.random() < 0.5):
                 values |= old_values
             ret = FOREVER if outcome == "info" else now

@@ -35,17 +35,17 @@ OracleOp = tuple[str, Any, Any, float, float, bool]
 def to_oracle_ops(history: History, model: Any = None) -> list[OracleOp]:
     """Return the operations to linearize, omitting those that carry no information."""
     operations: list[OracleOp] = []
-    multi_key, takes_process = (
-        getattr(model, "multi_key", False),
-        getattr(model, "takes_process", False),
-    )
+    multi_key = getattr(model, "multi_key", False)
+    takes_process = getattr(model, "takes_process", False)
     aliases = getattr(model, "aliases", {})
     interpret_failure = getattr(model, "interpret_failure", _interpret_failed_cas)
     informative_errors = getattr(model, "informative_errors", ("precondition-failed",))
     ranks = _rank_events(history)
     for call in history.calls:
-        op, completion = call.invoke, call.completion
-        f, value = aliases.get(op.f, op.f), freeze(op.value)
+        op = call.invoke
+        completion = call.completion
+        f = aliases.get(op.f, op.f)
+        value = freeze(op.value)
         value = (op.process, value) if takes_process else value
         key = None if op.key is UNSET else freeze(op.key)
         is_definite = completion is not None and completion.type != INFO
@@ -63,7 +63,8 @@ def to_oracle_ops(history: History, model: Any = None) -> list[OracleOp]:
         if model_op is not None:
             f, value, result = model_op
             if multi_key:
-                value, result = (key, value), result if result is UNKNOWN else (key, result)
+                value = (key, value)
+                result = result if result is UNKNOWN else (key, result)
             end = ranks[id(completion)] if is_definite else float("inf")
             operations.append((f, value, result, ranks[id(op)], end, is_definite))
     return operations
@@ -289,7 +290,10 @@ class SmallHistoryGenerator:
     def _complete_op(
         self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        rng, f, value, process = self.rng, invocation.f, invocation.value, invocation.process
+        rng = self.rng
+        f = invocation.f
+        value = invocation.value
+        process = invocation.process
         if f in ("read", "get"):
             result = state[0] if isinstance(state, tuple) and state else state
             if self.model_name in GROWING_MODEL_OPS:
@@ -337,7 +341,9 @@ class SmallHistoryGenerator:
         self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """Complete an increment. A wrong one returns another number, or is applied twice."""
-        rng, value, process = self.rng, invocation.value, invocation.process
+        rng = self.rng
+        value = invocation.value
+        process = invocation.process
         next_state = self.model.step(state, "increment", value, UNKNOWN)
         number = next_state[0] if isinstance(next_state, tuple) else next_state
         if is_wrong and rng.random() < 0.5:

@@ -33,7 +33,8 @@ def extract_txns(history: History) -> list[AppendTransaction]:
 
 
 def _to_txn(call: Call, position_by_index: dict[int, int]) -> AppendTransaction | None:
-    op, completion = call.invoke, call.completion
+    op = call.invoke
+    completion = call.completion
     start = (op.time, position_by_index[op.index])
     if completion is None or completion.type == "info":
         return AppendTransaction(op.value, start, None, False, op.process)  # type: ignore[arg-type]

@@ -16,8 +16,10 @@ from tests.support.generators.order_store import AUDITS, NEVER, WORKLOAD_END, Re
 from weaklink.harness.contracts.checker import CheckResult
 
 VALID = "valid"
-_MISSING, _DUPLICATED = "property-items-missing", "property-items-duplicated"
-_INVENTED, _APPLIED = "property-items-invented", "property-rejected-applied"
+_MISSING = "property-items-missing"
+_DUPLICATED = "property-items-duplicated"
+_INVENTED = "property-items-invented"
+_APPLIED = "property-rejected-applied"
 
 
 class QueryTimes(NamedTuple):
@@ -189,7 +191,7 @@ def _can_produce(
     """Return whether a correct store can hold `result` after it wrote the ids `written`."""
     if scenario.form == "count":
         return len(initial) + len(written) == len(result)
-    stored = [*{*initial, *written}] if scenario.distinct else initial + written
+    stored = list({*initial, *written}) if scenario.distinct else initial + written
     remaining = list(result)
     for order_id in stored:
         if order_id not in remaining:

@@ -108,7 +108,8 @@ def _prove_quiet_window(generated: GeneratedHistory) -> bool:
         return False
     if not all(_ms_to_ns(op.ret) < start or _ms_to_ns(op.call) > end for op in others):
         return False
-    first, rest = window_ops[0], window_ops[1:]
+    first = window_ops[0]
+    rest = window_ops[1:]
     if first.f != "write" or any(_ms_to_ns(first.ret) >= _ms_to_ns(op.call) for op in rest):
         return False
     return not any(_is_legal_order(first.value, order) for order in permutations(rest))

@@ -27,7 +27,8 @@ def replay_log(node_state: NodeState) -> VersionsByKey:
         if command is None or request in applied:
             continue
         applied.add(request)
-        kind, key = command["type"], command["key"]
+        kind = command["type"]
+        key = command["key"]
         positions, values = versions.setdefault(key, ([], []))
         previous = values[-1] if values else None
         if kind == "Swap" and previous != command["old"]:

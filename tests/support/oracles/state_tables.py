@@ -17,7 +17,9 @@ from weaklink.checker.linearizability.search.native.tables import TabulatedSteps
 from weaklink.checker.linearizability.search.state_table import StateArrays
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE
 
-MAX_OPS, MAX_STATES, MAX_CLASSES = 8, 4, 6
+MAX_OPS = 8
+MAX_STATES = 4
+MAX_CLASSES = 6
 VALID = -1
 CASES_PER_SEED = 20_000
 
@@ -39,9 +41,12 @@ def _generate_model(rng: Random, state_count: int, class_count: int) -> StateArr
     Observers preserve the state. Blind classes lead from every state to one fixed state. Updates
     are legal in some states, and lead either to one fixed state or to arbitrary states.
     """
-    kinds, targets, table = [], [], [[-1] * class_count for _ in range(state_count)]
+    kinds = []
+    targets = []
+    table = [[-1] * class_count for _ in range(state_count)]
     for c in range(class_count):
-        kind, target = rng.choice((OBSERVER, BLIND, UPDATE)), rng.randrange(state_count)
+        kind = rng.choice((OBSERVER, BLIND, UPDATE))
+        target = rng.randrange(state_count)
         has_any_target = kind == UPDATE and rng.random() < 0.25
         kinds.append(kind)
         targets.append(-1 if has_any_target or kind == OBSERVER else target)
@@ -57,9 +62,11 @@ def generate_intervals(rng: Random, loss_probability: float) -> tuple[list[int],
 
     Each operation never returns with probability `loss_probability`.
     """
-    op_count, max_concurrency = rng.randint(2, MAX_OPS), rng.randint(1, 4)
+    op_count = rng.randint(2, MAX_OPS)
+    max_concurrency = rng.randint(1, 4)
     call: list[int] = []
-    ret, rank = [FOREVER] * op_count, 0
+    ret = [FOREVER] * op_count
+    rank = 0
     open_ops: list[int] = []
     while len(call) < op_count or open_ops:
         if len(call) < op_count and rng.randint(0, max_concurrency) >= len(open_ops):

@@ -59,7 +59,8 @@ class RegisterProofVerifier:
 
         `keys` maps the proof's key numbers to keys. The default is the order of first appearance.
         """
-        self.txns, self.level = txns, level
+        self.txns = txns
+        self.level = level
         self.keys = list(keys or dict.fromkeys(key for txn in txns for _, key, _ in txn.micro_ops))
         self.has_start_and_commit = level.isolation in (PREFIX, SNAPSHOT)
 
@@ -71,7 +72,7 @@ class RegisterProofVerifier:
         """Verify the steps and the cycle, and return the edges that the proof assumes."""
         assumptions = set()
         for i, step in enumerate(proof.steps):
-            assert {*map(id, step.premises)} <= {*map(id, proof.steps[:i])}
+            assert set(map(id, step.premises)) <= set(map(id, proof.steps[:i]))
             if step.rule == "guess":
                 assert self.has_write_conflict(step)
                 assumptions.add((step.source, step.target))
@@ -80,7 +81,7 @@ class RegisterProofVerifier:
                 assumptions |= self.verify_steps(step.refutation) - {(step.target, step.source)}
             else:
                 getattr(self, step.rule or "given")(step, step.premises)
-        assert {*map(id, proof.cycle)} <= {*map(id, proof.steps)}
+        assert set(map(id, proof.cycle)) <= set(map(id, proof.steps))
         self.assert_cycle(proof.cycle)
         return assumptions
 
@@ -102,7 +103,8 @@ class RegisterProofVerifier:
         return bool(keys[0] & keys[1])
 
     def given(self, step: ProofStep, _: Sequence[ProofStep]) -> None:
-        a, b = self.txns[step.source], self.txns[step.target]
+        a = self.txns[step.source]
+        b = self.txns[step.target]
         if step.kind == "wr":
             assert self.level.isolation != READ_UNCOMMITTED and step.source != step.target
             key = self.keys[step.key]
@@ -126,7 +128,9 @@ class RegisterProofVerifier:
         )
 
     def replaced(self, step: ProofStep, _: Sequence[ProofStep]) -> None:
-        key, a, b = self.keys[step.key], self.txns[step.source], self.txns[step.target]
+        key = self.keys[step.key]
+        a = self.txns[step.source]
+        b = self.txns[step.target]
         assert step.kind == "ww" and a is not b and a.outcome == b.outcome == "ok"
         written = {v for f, k, v in a.micro_ops if f != "r" and k == key}
         accesses = [(f, v) for f, k, v in b.micro_ops if k == key]
@@ -245,7 +249,8 @@ class ListProofVerifier(RegisterProofVerifier):
         """Return whether the target read an element of the source after one of its own."""
         key = self.keys[step.key]
         assert self.level.isolation != READ_UNCOMMITTED and step.source != step.target
-        own, other = self.appended_values(step.target, key), self.appended_values(step.source, key)
+        own = self.appended_values(step.target, key)
+        other = self.appended_values(step.source, key)
         return any(
             a in own and b in other
             for elements in self.external_reads(step.target, key)
@@ -266,7 +271,8 @@ class ListProofVerifier(RegisterProofVerifier):
         key = self.keys[step.key]
         reads = (read for t in range(len(self.txns)) for read in self.external_reads(t, key))
         longest_read = max(reads, key=len, default=[])
-        a, b = self.appended_values(step.source, key), self.appended_values(step.target, key)
+        a = self.appended_values(step.source, key)
+        b = self.appended_values(step.target, key)
         source_positions = [longest_read.index(element) for element in a if element in longest_read]
         # Elements that were never read come after all elements that were.
         target_positions = [

@@ -59,7 +59,8 @@ def _respects_zxid_order(order: Sequence[Call]) -> bool:
         is_increment = earlier.invoke.f == "increment"
         for j in range(i + 1, len(order)):
             increments = sum(call.invoke.f == "increment" for call in order[i + 1 : j + 1])
-            earlier_zxid, later_zxid = _get_zxid(earlier), _get_zxid(order[j])
+            earlier_zxid = _get_zxid(earlier)
+            later_zxid = _get_zxid(order[j])
             if earlier_zxid is None or later_zxid is None:
                 continue
             if (earlier_zxid > later_zxid and (increments or is_increment)) or (

@@ -41,7 +41,9 @@ class ReplayedZkLog:
 
     def _apply_entry(self, entry: ZkLogRecord) -> str | None:
         """Apply a log entry, and return the error that it should have, if any."""
-        kind, session, value = entry["type"], entry["session"], entry["value"]
+        kind = entry["type"]
+        session = entry["session"]
+        value = entry["value"]
         if kind == "createSession":
             self._last_seq[value["session"]] = 0
         elif kind == "attach":
@@ -89,7 +91,8 @@ def find_zxid_mismatches(
     problems = list(replayed.problems)
     # Highest zxid at invocation: overall, and per session.
     floors: dict[Any, tuple[int, dict[Any, int]]] = {}
-    max_position, session_positions = 0, dict[Any, int]()
+    max_position = 0
+    session_positions = dict[Any, int]()
     for op in history:
         if not op.is_client:
             continue
@@ -117,7 +120,8 @@ def find_zxid_mismatches(
 
 def _check_response(op: Op, replayed: ReplayedZkLog) -> str | None:
     """Describe how a response contradicts the log, or return None."""
-    path, zxid = f"/k{op.key}", op.position
+    path = f"/k{op.key}"
+    zxid = op.position
     value = replayed.value_at(path, zxid)
     entry = replayed.entries.get(zxid, {})
     if op.f == "read":

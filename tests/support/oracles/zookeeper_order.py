@@ -270,14 +270,17 @@ class OrderedFakeService:
     """
 
     def __init__(self, model: Any, rng: Random, bug_probability: float) -> None:
-        self.model, self.rng, self.bug_probability = model, rng, bug_probability
+        self.model = model
+        self.rng = rng
+        self.bug_probability = bug_probability
         self.states = [model.initial]
         self.read_positions: dict[Hashable, int] = {}
 
     def execute(self, op: ZkOracleOp) -> tuple[Any, Any]:
         """Execute an operation, and return (result, error)."""
         is_buggy = self.rng.random() < self.bug_probability
-        low, high = self.read_positions.get(op.client, 0), len(self.states) - 1
+        low = self.read_positions.get(op.client, 0)
+        high = len(self.states) - 1
         if op.f in ("sync", "expire") or not (op.is_read or op.f == "cas"):
             result, error, next_state = self.model.apply(self.states[-1], op)
             if op.f != "sync" and not is_buggy:
@@ -303,7 +306,8 @@ def random_history(rng: Random, tree: bool) -> tuple[list[ZkOracleOp], History]:
     service = OrderedFakeService(model, rng, bug_probability)
     has_sessions = rng.random() < 0.6
     requests = _random_tree_ops(rng) if tree else _random_register_ops(rng)
-    thread_count, count = rng.randint(1, 4), rng.choice((2, 3, 4, 5, 6, 7, 8, 8))
+    thread_count = rng.randint(1, 4)
+    count = rng.choice((2, 3, 4, 5, 6, 7, 8, 8))
     events: list[Op] = []
     ops: list[ZkOracleOp] = []
     pending: dict[int, ZkOracleOp] = {}
@@ -373,7 +377,8 @@ def random_history(rng: Random, tree: bool) -> tuple[list[ZkOracleOp], History]:
         if op.outcome == "info":
             process_generation += 1
     for op in pending.values():
-        op.session, op.seq = None, None
+        op.session = None
+        op.seq = None
     for op in ops:
         if op.outcome == "info":
             op.ret = NO_RETURN
@@ -385,14 +390,16 @@ def _complete_op(
 ) -> None:
     roll = rng.random()
     if roll < 0.12:
-        op.outcome, op.error = "info", "timeout"
+        op.outcome = "info"
+        op.error = "timeout"
         if rng.random() < 0.5 and op in queues[op.client]:
             queues[op.client].remove(op)
         return
     op.ret = now
     if roll < 0.16 and op in queues[op.client]:
         queues[op.client].remove(op)
-        op.outcome, op.error = "fail", "unavailable"
+        op.outcome = "fail"
+        op.error = "unavailable"
         return
     execute_through(op)
     op.outcome = "ok" if op.error is None else "fail"
@@ -453,7 +460,8 @@ def _random_tree_ops(rng: Random) -> Iterator[tuple[str, Any, Any]]:
 
 def _random_update(rng: Random, value: int, f: str | None = None) -> list[Any]:
     f = f or rng.choice(("create", "create", "setData", "delete", "check"))
-    path, version = rng.choice(PATHS), rng.choice((-1, -1, 0, 1))
+    path = rng.choice(PATHS)
+    version = rng.choice((-1, -1, 0, 1))
     if f == "create":
         flags = rng.choice(("", "", "e", "s", "es"))
         return [f, rng.choice(("/q-", "/a/q-")) if "s" in flags else path, value, flags]

@@ -63,7 +63,8 @@ def _run_sequences(seeds: Iterable[int]) -> list[Observations]:
     previous = 0.0
     for at, steps in groupby(timeline, lambda item: item[0].at):
         time.sleep(at - previous)  # A busy machine can lengthen an interval, but never shorten one.
-        previous, old_muted = at, dict(muted_by_port)
+        previous = at
+        old_muted = dict(muted_by_port)
         killed: list[socket.socket] = []
         for step, port in steps:
             if step.actor == NETWORK:

@@ -16,7 +16,8 @@ import sys
 import time
 from collections.abc import Sequence
 
-CLIENT, SERVER = "client", "server"
+CLIENT = "client"
+SERVER = "server"
 PROBE_EACH_SECOND = {"TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1}
 TIMER_OPTIONS = {
     "none": {},
@@ -38,7 +39,8 @@ class Peer:
     """A client or server that applies each action to all its connections, without blocking."""
 
     def __init__(self, server_address: tuple[str, int], timers: str) -> None:
-        self._server_address, self._options = server_address, TIMER_OPTIONS[timers]
+        self._server_address = server_address
+        self._options = TIMER_OPTIONS[timers]
         self._listener: socket.socket | None = None
         self._connections: list[socket.socket] = []
         self.observations: list[str] = []
@@ -60,7 +62,8 @@ class Peer:
     def release_sockets(self) -> list[socket.socket]:
         self._accept_all()
         sockets = [*self._connections, *filter(None, [self._listener])]
-        self._connections, self._listener = [], None
+        self._connections = []
+        self._listener = None
         return sockets
 
     def _create_socket(self) -> socket.socket:
@@ -128,7 +131,8 @@ def kill_holder(sockets: Sequence[socket.socket]) -> None:
 
 
 def main(timers: str, steps: str) -> None:
-    peer, start = Peer((SERVER, 2000), timers), time.monotonic()
+    peer = Peer((SERVER, 2000), timers)
+    start = time.monotonic()
     for at, action in json.loads(steps):
         time.sleep(max(0, start + at - time.monotonic()))
         peer.apply(at, action)

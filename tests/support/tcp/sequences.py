@@ -18,7 +18,8 @@ NETWORK = "network"
 # For each action of the network: the peers whose packets are dropped from then on.
 MUTED_ROLES = {"partition": ROLES, "mute-client": (CLIENT,), "mute-server": (SERVER,), "heal": ()}
 ACTIONS = ("send", "send", "send", "read", "shutdown", "close", "abort", "kill", "kill")
-EPISODES, EPISODE_S = 2, 21
+EPISODES = 2
+EPISODE_S = 21
 
 Observations = dict[str, list[str]]  # By role.
 

@@ -117,7 +117,8 @@ def test_mutex_checker_agrees_with_brute_force(
     checker = MutexChecker(lease and lease * MS, session_bound=session)
     for seed in seeds(400):
         rng = Random(seed)
-        holders, ops = [], []
+        holders = []
+        ops = []
         for process in range(rng.randint(2, 4)):
             called = rng.randrange(20)
             granted = called + rng.randint(1, 8)

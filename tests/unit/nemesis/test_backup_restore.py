@@ -27,7 +27,7 @@ def test_all_nodes_stop_before_any_is_restored():
     assert kinds == [Backup, *[TerminateNode] * 3, *[RestoreBackup] * 3, *[StartNode] * 3]
     assert (
         cluster.actions[0] == Backup("n2")
-        and cluster.restored == {*cluster.nodes}
+        and cluster.restored == set(cluster.nodes)
         and cluster.is_healed
     )
 
@@ -43,11 +43,12 @@ def test_nodes_under_other_faults_are_restored_but_not_started():
     assert (
         cluster.actions.count(KillNode("n1")) == 1 and cluster.actions.count(StartNode("n3")) == 1
     )
-    assert cluster.restored == {*cluster.nodes} and cluster.is_healed
+    assert cluster.restored == set(cluster.nodes) and cluster.is_healed
 
 
 def test_unreadable_backup_leaves_cluster_unchanged():
-    cluster, fault = FakeFaultCluster(3), BackupRestoreNemesis(SECOND)
+    cluster = FakeFaultCluster(3)
+    fault = BackupRestoreNemesis(SECOND)
     cluster.unrestorable.add("n1")
     cluster.inject_fault(fault, "backup", "one")
     healed = cluster.inject_fault(fault, "restore")
@@ -56,7 +57,8 @@ def test_unreadable_backup_leaves_cluster_unchanged():
 
 
 def test_without_a_backup_nothing_is_restored():
-    cluster, fault = FakeFaultCluster(3), BackupRestoreNemesis(SECOND)
+    cluster = FakeFaultCluster(3)
+    fault = BackupRestoreNemesis(SECOND)
     assert cluster.inject_fault(fault, "backup", "leader").reason == "no node has the role leader"
     assert (
         cluster.inject_fault(fault, "restore").reason == "nothing to heal" and not cluster.actions

@@ -18,7 +18,8 @@ from weaklink.nemesis.clock import ClockJump, ClockNemesis, ClockStrobe
 
 
 def test_bumped_clock_is_reset_at_the_end() -> None:
-    cluster, fault = FakeFaultCluster(3), ClockNemesis(ClockJump(-2 * SECOND))
+    cluster = FakeFaultCluster(3)
+    fault = ClockNemesis(ClockJump(-2 * SECOND))
     installed = cluster.inject_fault(fault, "bump-clock", ["n2"])
     assert (installed.state, installed.targets, installed.description) == (
         "installed",
@@ -32,7 +33,8 @@ def test_bumped_clock_is_reset_at_the_end() -> None:
 
 
 def test_strobe_reports_delta_and_period() -> None:
-    cluster, fault = FakeFaultCluster(3), ClockNemesis(ClockStrobe(200 * MS, 10 * MS))
+    cluster = FakeFaultCluster(3)
+    fault = ClockNemesis(ClockStrobe(200 * MS, 10 * MS))
     assert (
         cluster.inject_fault(fault, "strobe-clock", ["n1"]).description
         == "n1 +200 ms every other 10 ms"
@@ -41,11 +43,9 @@ def test_strobe_reports_delta_and_period() -> None:
 
 
 def test_clock_bumped_by_another_package_is_skipped() -> None:
-    cluster, first, second = (
-        FakeFaultCluster(3),
-        ClockNemesis(ClockJump(SECOND)),
-        ClockNemesis(ClockJump(MS)),
-    )
+    cluster = FakeFaultCluster(3)
+    first = ClockNemesis(ClockJump(SECOND))
+    second = ClockNemesis(ClockJump(MS))
     cluster.inject_fault(first, "bump-clock", ["n1"])
     assert cluster.inject_fault(second, "bump-clock", ["n1"]).reason == "n1's clock is already off"
     assert cluster.inject_fault(second, "bump-clock", "all").targets == ("n2", "n3")
@@ -55,7 +55,8 @@ def test_clock_bumped_by_another_package_is_skipped() -> None:
 
 
 def test_clock_is_reset_even_if_node_is_down() -> None:
-    cluster, fault = FakeFaultCluster(3), ClockNemesis(ClockJump(SECOND))
+    cluster = FakeFaultCluster(3)
+    fault = ClockNemesis(ClockJump(SECOND))
     cluster.inject_fault(fault, "bump-clock", ["n1"])
     cluster.up.discard("n1")
     assert cluster.inject_fault(fault, "bump-clock", ["n1"]).state == "skipped"

@@ -30,7 +30,8 @@ from weaklink.nemesis.process import make_kill_nemesis
 
 
 def test_slow_disk_is_healed() -> None:
-    cluster, fault = FakeFaultCluster(3), disk.make_slow_disk_nemesis(20 * MS)
+    cluster = FakeFaultCluster(3)
+    fault = disk.make_slow_disk_nemesis(20 * MS)
     installed = cluster.inject_fault(fault, "slow-disk", ["n1"])
     assert (installed.state, installed.description) == ("installed", "n1 syncs +20 ms")
     assert cluster.inject_fault(fault, "heal-disk").targets == ("n1",)
@@ -40,7 +41,8 @@ def test_slow_disk_is_healed() -> None:
 
 
 def test_node_that_exited_on_full_disk_is_restarted_on_heal() -> None:
-    cluster, fault = FakeFaultCluster(3), disk.make_fill_disk_nemesis()
+    cluster = FakeFaultCluster(3)
+    fault = disk.make_fill_disk_nemesis()
     cluster.inject_fault(fault, "fill-disk", ["n1", "n2"])
     cluster.write("n1")
     healed = cluster.inject_fault(fault, "heal-disk")
@@ -56,7 +58,9 @@ def test_node_that_exited_on_full_disk_is_restarted_on_heal() -> None:
 
 
 def test_disk_heal_does_not_start_node_killed_by_another_package() -> None:
-    cluster, fault, other = FakeFaultCluster(3), disk.make_fill_disk_nemesis(), make_kill_nemesis()
+    cluster = FakeFaultCluster(3)
+    fault = disk.make_fill_disk_nemesis()
+    other = make_kill_nemesis()
     cluster.inject_fault(fault, "fill-disk", ["n1"])
     cluster.inject_fault(other, "kill", ["n1"])
     cluster.inject_fault(fault, "heal-disk")
@@ -66,7 +70,8 @@ def test_disk_heal_does_not_start_node_killed_by_another_package() -> None:
 
 
 def test_failed_restart_is_retried() -> None:
-    cluster, fault = FakeFaultCluster(3), disk.make_fill_disk_nemesis()
+    cluster = FakeFaultCluster(3)
+    fault = disk.make_fill_disk_nemesis()
     cluster.inject_fault(fault, "fill-disk", ["n1"])
     cluster.write("n1")
     cluster.unstartable.add("n1")
@@ -92,7 +97,8 @@ def test_crashed_nodes_restart_on_disk_heal(make_fault: object, f: str, torn: bo
 
 
 def test_corrupted_node_fails_to_start_and_rejoins_as_new_member() -> None:
-    cluster, fault = FakeFaultCluster(3), CorruptionNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = CorruptionNemesis()
     installed = cluster.inject_fault(fault, "corrupt", ["n1"])
     assert (installed.state, installed.description) == ("installed", "n1 record damaged")
     assert installed.evidence == {"killed": 1, "damaged": 1, "refused": 1}
@@ -111,7 +117,8 @@ def test_corrupted_node_fails_to_start_and_rejoins_as_new_member() -> None:
 
 
 def test_corrupted_node_stays_down_until_removal_succeeds() -> None:
-    cluster, fault = FakeFaultCluster(3), CorruptionNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = CorruptionNemesis()
     cluster.inject_fault(fault, "corrupt", ["n1"])
     cluster.membership_outcomes = ["fail"] * 3
     report = cluster.inject_fault(fault, "heal-disk")
@@ -122,14 +129,17 @@ def test_corrupted_node_stays_down_until_removal_succeeds() -> None:
 
 
 def test_corrupting_last_record_needs_no_membership_change() -> None:
-    cluster, fault = FakeFaultCluster(3), CorruptionNemesis(last_record=True)
+    cluster = FakeFaultCluster(3)
+    fault = CorruptionNemesis(last_record=True)
     installed = cluster.inject_fault(fault, "corrupt", ["n1"])
     assert installed.description == "n1 last record damaged" and "n1" not in cluster.up
     assert fault.required_operations == frozenset()
 
 
 def test_corruption_preserves_a_running_majority() -> None:
-    cluster, fault, other = FakeFaultCluster(5), CorruptionNemesis(), make_kill_nemesis()
+    cluster = FakeFaultCluster(5)
+    fault = CorruptionNemesis()
+    other = make_kill_nemesis()
     cluster.inject_fault(other, "kill", ["n5"])
     assert cluster.inject_fault(fault, "corrupt", ["n1", "n2", "n3"]).targets == ("n1",)
     report = cluster.inject_fault(fault, "corrupt", ["n4"])

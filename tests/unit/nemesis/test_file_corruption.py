@@ -99,15 +99,16 @@ def test_container_is_rejected(tmp_path: Path) -> None:
 
 
 def test_fuzzer_neither_adds_nor_widens_corruption() -> None:
-    bases, kept = [make_plan(files="*.wal"), make_plan(fault="kill")], 0
+    bases = [make_plan(files="*.wal"), make_plan(fault="kill")]
+    kept = 0
     for seed in range(30):
         assert CORRUPT_FILE not in {it.name for it in generate_plan(bases[1:], seed).nemesis}
         faults = generate_plan(bases[:1], seed).nemesis
         if any(it.name == CORRUPT_FILE for it in faults):
             kept += 1
-            assert [it for it in faults if it.name in (CORRUPT_FILE, "replace")] == [
-                *bases[0].nemesis
-            ]
+            assert [it for it in faults if it.name in (CORRUPT_FILE, "replace")] == list(
+                bases[0].nemesis
+            )
     assert kept
 
 

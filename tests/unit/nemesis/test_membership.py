@@ -16,7 +16,8 @@ from weaklink.nemesis.process import make_kill_nemesis
 
 
 def test_shrink_removes_one_and_grow_adds_it_again() -> None:
-    cluster, fault = FakeFaultCluster(5, roles={"n2": Role("leader", 3)}), MembershipNemesis()
+    cluster = FakeFaultCluster(5, roles={"n2": Role("leader", 3)})
+    fault = MembershipNemesis()
     installed = cluster.inject_fault(fault, "shrink", "leader")
     assert (installed.state, installed.targets, installed.evidence) == (
         "installed",
@@ -32,7 +33,8 @@ def test_shrink_removes_one_and_grow_adds_it_again() -> None:
 
 
 def test_shrink_respects_min_members() -> None:
-    cluster, fault = FakeFaultCluster(3), MembershipNemesis(min_members=2)
+    cluster = FakeFaultCluster(3)
+    fault = MembershipNemesis(min_members=2)
     assert cluster.inject_fault(fault, "shrink", "minority").targets != ()
     report = cluster.inject_fault(fault, "shrink", "one")
     assert report.state == "skipped" and len(cluster.members) == 2
@@ -73,7 +75,8 @@ def test_count_target_selects_running_members() -> None:
 
 
 def test_non_member_is_not_removed_again() -> None:
-    cluster, fault = FakeFaultCluster(5), MembershipNemesis()
+    cluster = FakeFaultCluster(5)
+    fault = MembershipNemesis()
     cluster.inject_fault(fault, "shrink", ["n1"])
     report = cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"])
     assert (report.state, report.reason) == ("skipped", "n1 is not a member")
@@ -81,7 +84,8 @@ def test_non_member_is_not_removed_again() -> None:
 
 def test_removal_of_unknown_outcome_is_undone_by_the_next_grow() -> None:
     for outcome in ("lost", "late"):
-        cluster, fault = FakeFaultCluster(3), MembershipNemesis()
+        cluster = FakeFaultCluster(3)
+        fault = MembershipNemesis()
         cluster.membership_outcomes = [outcome]
         assert cluster.inject_fault(fault, "shrink", ["n1"]).state == "skipped"
         assert ("n1" in cluster.members) == (outcome == "lost")
@@ -89,7 +93,8 @@ def test_removal_of_unknown_outcome_is_undone_by_the_next_grow() -> None:
 
 
 def test_rejected_removal_is_not_undone() -> None:
-    cluster, fault = FakeFaultCluster(3), MembershipNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = MembershipNemesis()
     cluster.membership_outcomes = ["fail"]
     report = cluster.inject_fault(fault, "shrink", ["n1"])
     assert (report.state, report.reason) == ("skipped", "remove-node n1: refused")
@@ -97,7 +102,8 @@ def test_rejected_removal_is_not_undone() -> None:
 
 
 def test_failed_add_is_retried() -> None:
-    cluster, fault = FakeFaultCluster(3), MembershipNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = MembershipNemesis()
     cluster.inject_fault(fault, "shrink", ["n1"])
     cluster.membership_outcomes = ["lost"]
     report = cluster.inject_fault(fault, "grow")
@@ -109,7 +115,8 @@ def test_failed_add_is_retried() -> None:
 
 
 def test_grow_stops_at_first_failed_add() -> None:
-    cluster, fault = FakeFaultCluster(5), MembershipNemesis()
+    cluster = FakeFaultCluster(5)
+    fault = MembershipNemesis()
     cluster.inject_fault(fault, "shrink", ["n1", "n2"])
     cluster.membership_outcomes = ["lost", "lost", "lost"]
     before = len(cluster.actions)
@@ -118,7 +125,9 @@ def test_grow_stops_at_first_failed_add() -> None:
 
 
 def test_down_node_is_added_only_after_restart() -> None:
-    cluster, membership, other = FakeFaultCluster(3), MembershipNemesis(), make_kill_nemesis()
+    cluster = FakeFaultCluster(3)
+    membership = MembershipNemesis()
+    other = make_kill_nemesis()
     cluster.inject_fault(membership, "shrink", ["n1"])
     cluster.inject_fault(other, "kill", ["n1"])
     report = cluster.inject_fault(membership, "grow")

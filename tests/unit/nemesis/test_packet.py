@@ -56,10 +56,8 @@ def test_explicit_links_are_affected_in_both_directions():
 
 
 def test_report_has_description_and_evidence():
-    cluster, fault = (
-        FakeFaultCluster(3),
-        PacketNemesis({**DELAY_SHAPE, "loss": 0.1, "reorder": 0.25}),
-    )
+    cluster = FakeFaultCluster(3)
+    fault = PacketNemesis({**DELAY_SHAPE, "loss": 0.1, "reorder": 0.25})
     installed = cluster.inject_fault(fault, "start-packet", ["n2"])
     assert installed.description == "n2: delay 50 ms ± 10 ms, loss 10%, reorder 25%"
     healed = cluster.inject_fault(fault, "stop-packet")
@@ -101,10 +99,8 @@ def test_invalid_option_is_rejected(options, path, code):
 
 
 def test_target_is_resolved_when_the_fault_begins():
-    cluster, fault = (
-        FakeFaultCluster(3, roles={"n1": Role("leader", 1)}, seed=2),
-        PacketNemesis(DELAY_SHAPE),
-    )
+    cluster = FakeFaultCluster(3, roles={"n1": Role("leader", 1)}, seed=2)
+    fault = PacketNemesis(DELAY_SHAPE)
     assert cluster.inject_fault(fault, "start-packet", "leader").targets == ("n1",)
     cluster.inject_fault(fault, "stop-packet")
     cluster.roles["n3"] = Role("leader", 2)

@@ -46,7 +46,8 @@ def connected_components(cluster: FakeFaultCluster, links: set) -> list[set[str]
     return sorted(groups, key=lambda group: (len(group), sorted(group)))
 
 
-sizes, seeds = st.integers(2, 9), st.integers(0, 10_000)
+sizes = st.integers(2, 9)
+seeds = st.integers(0, 10_000)
 
 
 @given(sizes, seeds)
@@ -97,7 +98,8 @@ def test_bridge_is_the_only_node_connected_to_both_halves(n, seed):
 def test_one_way_cuts_one_direction_of_one_node(n, seed):
     cluster, links, _ = start_partition("one-way", n, managers=1, seed=seed)
     all_nodes = {*cluster.nodes, *cluster.managers}
-    sources, destinations = {a for a, _ in links}, {b for _, b in links}
+    sources = {a for a, _ in links}
+    destinations = {b for _, b in links}
     (node,) = min(sources, destinations, key=len)
     assert node in cluster.nodes
     assert max(sources, destinations, key=len) == all_nodes - {node}
@@ -173,7 +175,8 @@ def test_impossible_partition_is_skipped_with_reason(targets, nodes, reason):
 
 
 def test_partition_heals_once_and_reports_evidence():
-    cluster, fault = FakeFaultCluster(3), PartitionNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = PartitionNemesis()
     assert cluster.inject_fault(fault, "start-partition", "one").state == "installed"
     healed = cluster.inject_fault(fault, "stop-partition")
     assert (healed.state, healed.evidence) == ("healed", {"dropped": 3}) and healed.targets
@@ -182,7 +185,8 @@ def test_partition_heals_once_and_reports_evidence():
 
 
 def test_second_start_is_skipped_while_partition_is_active():
-    cluster, fault = FakeFaultCluster(3), PartitionNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = PartitionNemesis()
     cluster.inject_fault(fault, "start-partition", "one")
     second = cluster.inject_fault(fault, "start-partition", "one")
     assert (second.state, second.reason) == (

@@ -10,7 +10,8 @@ HEAD_ROLES = {"n1": Role("head", 1)}
 
 
 def test_kill_targets_role_and_start_restarts_it():
-    cluster, fault = FakeFaultCluster(3, roles=HEAD_ROLES), make_kill_nemesis()
+    cluster = FakeFaultCluster(3, roles=HEAD_ROLES)
+    fault = make_kill_nemesis()
     installed = cluster.inject_fault(fault, "kill", "head")
     assert (installed.state, installed.targets, installed.evidence) == (
         "installed",
@@ -23,7 +24,8 @@ def test_kill_targets_role_and_start_restarts_it():
 
 
 def test_majority_is_paused_and_resumed():
-    cluster, fault = FakeFaultCluster(5), make_pause_nemesis()
+    cluster = FakeFaultCluster(5)
+    fault = make_pause_nemesis()
     installed = cluster.inject_fault(fault, "pause", "majority")
     assert installed.evidence == {"stopped": 3} and len(cluster.paused) == 3
     cluster.inject_fault(fault, "resume")
@@ -43,13 +45,16 @@ def test_heal_without_active_fault_is_skipped():
 def test_count_target_prefers_eligible_nodes():
     for seed in range(20):
         cluster = FakeFaultCluster(3, seed=seed)
-        first, second = make_kill_nemesis(), make_pause_nemesis()
+        first = make_kill_nemesis()
+        second = make_pause_nemesis()
         assert cluster.inject_fault(first, "kill", "one").state == "installed"
         assert cluster.inject_fault(second, "pause", "one").state == "installed"
 
 
 def test_start_leaves_a_node_that_another_package_killed():
-    cluster, fault, other = FakeFaultCluster(3), make_kill_nemesis(), make_kill_nemesis()
+    cluster = FakeFaultCluster(3)
+    fault = make_kill_nemesis()
+    other = make_kill_nemesis()
     cluster.inject_fault(other, "kill", ["n1"])
     assert cluster.inject_fault(fault, "kill", ["n1"]).reason == "n1 is down"
     cluster.inject_fault(fault, "start")
@@ -59,7 +64,9 @@ def test_start_leaves_a_node_that_another_package_killed():
 
 
 def test_node_paused_then_killed_by_another_comes_back_running():
-    cluster, pauser, killer = FakeFaultCluster(3), make_pause_nemesis(), make_kill_nemesis()
+    cluster = FakeFaultCluster(3)
+    pauser = make_pause_nemesis()
+    killer = make_kill_nemesis()
     cluster.inject_fault(pauser, "pause", ["n1"])
     cluster.inject_fault(killer, "kill", ["n1"])
     assert cluster.inject_fault(pauser, "resume").reason == "nothing to heal"
@@ -68,7 +75,8 @@ def test_node_paused_then_killed_by_another_comes_back_running():
 
 
 def test_failed_restart_is_retried_at_next_heal():
-    cluster, fault = FakeFaultCluster(3), make_kill_nemesis()
+    cluster = FakeFaultCluster(3)
+    fault = make_kill_nemesis()
     cluster.inject_fault(fault, "kill", ["n1"])
     cluster.unstartable.add("n1")
     failed = cluster.inject_fault(fault, "start")
@@ -79,7 +87,8 @@ def test_failed_restart_is_retried_at_next_heal():
 
 
 def test_already_paused_node_is_not_paused_again():
-    cluster, fault = FakeFaultCluster(3), make_pause_nemesis()
+    cluster = FakeFaultCluster(3)
+    fault = make_pause_nemesis()
     cluster.inject_fault(fault, "pause", ["n1"])
     assert cluster.inject_fault(fault, "pause", ["n1"]).reason == "the fault already affects n1"
     assert cluster.actions == [PauseNode("n1")]

@@ -18,9 +18,9 @@ def test_each_member_is_replaced_before_it_starts_without_data():
     )
     kinds = [type(action) for action in cluster.actions]
     assert kinds == [TerminateNode, RunAdminOp, WipeNode, StartNode] * 3
-    assert {action.op.value for action in cluster.actions if isinstance(action, RunAdminOp)} == {
-        *cluster.nodes
-    }
+    assert {action.op.value for action in cluster.actions if isinstance(action, RunAdminOp)} == set(
+        cluster.nodes
+    )
     assert cluster.is_healed and not any(cluster.disks.values())
 
 
@@ -31,7 +31,7 @@ def test_failed_replacement_stops_rollout_and_is_retried_at_end():
         cluster, [make_fault_package("replace", targets="all", at="1s")], 30 * SECOND
     )
     assert [op.f for op, _ in reports] == ["replace", "replaced", "replaced"]
-    assert cluster.is_healed and [*cluster.disks.values()].count(0) == 1
+    assert cluster.is_healed and list(cluster.disks.values()).count(0) == 1
 
 
 def test_replace_request_goes_to_another_running_member():

@@ -61,7 +61,7 @@ def test_every_repeats_the_restart():
 def test_upgrade_without_duration_is_permanent():
     cluster = FakeFaultCluster(3)
     reports = run_fault_packages(cluster, [make_fault_package("upgrade", targets="all", at="2s")])
-    assert cluster.up == {*cluster.nodes} and cluster.node_options == dict.fromkeys(
+    assert cluster.up == set(cluster.nodes) and cluster.node_options == dict.fromkeys(
         cluster.nodes, NEW_VERSION
     )
     assert [report.state for _, report in reports] == ["installed"] * 3 + ["skipped"]
@@ -96,7 +96,7 @@ def test_upgrade_stops_and_reverts_node_that_fails_to_start():
     cluster = FakeFaultCluster(3)
     cluster.rejected_options.append(NEW_VERSION)
     reports = run_fault_packages(cluster, [make_fault_package("upgrade", targets="all", at="2s")])
-    assert cluster.is_healed and [*cluster.node_options.values()] == [{}]
+    assert cluster.is_healed and list(cluster.node_options.values()) == [{}]
     assert (reports[0][1].state, reports[0][1].reason) == ("skipped", "it does not start")
 
 
@@ -126,7 +126,7 @@ def test_rollout_reaches_a_node_that_another_fault_holds(fault, other, targets):
     ]
     reports = run_fault_packages(cluster, faults)
     reached = [node for op, report in reports if op.f == fault for node in report.targets]
-    assert sorted(reached) == ([*cluster.nodes] if targets == "all" else targets)
+    assert sorted(reached) == (list(cluster.nodes) if targets == "all" else targets)
     assert ("n3" in list_terminated_nodes(cluster)) == ((fault, other) != ("upgrade", "kill"))
 
 

@@ -184,11 +184,12 @@ def test_repeated_and_nested_selectors_select_distinct_nodes(targets, leaders, o
         resolve_target(selector, 3, roles, seed=seed) for seed, selector in enumerate(selected)
     ]
     assert {nodes.count("n1") for nodes in resolved} == leaders
-    assert {len({*nodes} - {"n1"}) for nodes in resolved} == others
+    assert {len(set(nodes) - {"n1"}) for nodes in resolved} == others
 
 
 def test_two_follower_targets_require_two_followers():
-    two_followers, roles = ["follower", "follower"], {"n1": Role("leader", 1)}
+    two_followers = ["follower", "follower"]
+    roles = {"n1": Role("leader", 1)}
     assert resolve_target(two_followers, 2, roles) == ()
     assert (
         target.explain_no_match(two_followers)

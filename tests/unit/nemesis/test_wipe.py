@@ -18,7 +18,8 @@ from weaklink.nemesis.membership import (
 
 
 def test_killed_node_is_removed_wiped_started_and_added() -> None:
-    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = KillAndWipeNemesis()
     installed = cluster.inject_fault(fault, "kill", ["n1"])
     assert (installed.state, installed.evidence) == ("installed", {"killed": 1, "to be wiped": 1})
     healed = cluster.inject_fault(fault, "start")
@@ -36,7 +37,8 @@ def test_killed_node_is_removed_wiped_started_and_added() -> None:
 
 @pytest.mark.parametrize("outcome", ["fail", "lost", "late"])
 def test_node_with_unconfirmed_removal_keeps_its_disk(outcome: str) -> None:
-    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = KillAndWipeNemesis()
     cluster.inject_fault(fault, "kill", ["n1"])
     cluster.membership_outcomes = [outcome]
     report = cluster.inject_fault(fault, "start")
@@ -47,7 +49,8 @@ def test_node_with_unconfirmed_removal_keeps_its_disk(outcome: str) -> None:
 
 
 def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
-    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = KillAndWipeNemesis()
     cluster.inject_fault(fault, "kill", ["n1", "n2"])
     report = cluster.inject_fault(fault, "start")
     assert cluster.is_healed and not cluster.wiped_members
@@ -55,7 +58,8 @@ def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
 
 
 def test_node_removed_by_another_package_is_not_added_back() -> None:
-    cluster, fault = FakeFaultCluster(5), KillAndWipeNemesis()
+    cluster = FakeFaultCluster(5)
+    fault = KillAndWipeNemesis()
     cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"])
     cluster.inject_fault(fault, "kill", ["n1"])
     assert cluster.inject_fault(fault, "start").evidence["wiped"] == 1
@@ -63,7 +67,8 @@ def test_node_removed_by_another_package_is_not_added_back() -> None:
 
 
 def test_failed_add_is_retried_at_next_heal() -> None:
-    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = KillAndWipeNemesis()
     cluster.inject_fault(fault, "kill", ["n1"])
     cluster.membership_outcomes = ["ok", "lost", "lost", "lost"]
     cluster.inject_fault(fault, "start")
@@ -72,7 +77,8 @@ def test_failed_add_is_retried_at_next_heal() -> None:
 
 
 def test_node_is_added_only_after_it_starts() -> None:
-    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster = FakeFaultCluster(3)
+    fault = KillAndWipeNemesis()
     cluster.inject_fault(fault, "kill", ["n1"])
     cluster.unstartable.add("n1")
     assert cluster.inject_fault(fault, "start").targets == ()

@@ -64,4 +64,4 @@ def test_system_with_seeded_bugs_declares_the_bug_option(name: str) -> None:
 
 
 def test_every_declared_topology_is_implemented() -> None:
-    assert {*get_args(Topology)} == {*TOPOLOGIES}
+    assert set(get_args(Topology)) == set(TOPOLOGIES)

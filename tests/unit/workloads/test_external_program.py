@@ -31,14 +31,16 @@ class FakeServiceStore:
     """
 
     def __init__(self, bug_probability: float, rng: Random) -> None:
-        self.bug_probability, self.rng = bug_probability, rng
+        self.bug_probability = bug_probability
+        self.rng = rng
         self.jobs: list[int] = []
         self.count = self.token = 0
         self.accounts = dict.fromkeys("01234567", 10)
         self.holder: int | None = None
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
-        is_buggy, is_lost = self.rng.random() < self.bug_probability, self.rng.random() < 0.02
+        is_buggy = self.rng.random() < self.bug_probability
+        is_lost = self.rng.random() < 0.02
         is_applied = not is_lost or self.rng.random() < 0.5
         completion = getattr(self, op.f)(op, is_buggy) if is_applied else op
         if is_lost and self.holder == op.process:  # Its session ends.
@@ -59,11 +61,9 @@ class FakeServiceStore:
         return ok(op)
 
     def transfer(self, op: Op, is_buggy: bool) -> Op:
-        source_account, target_account, amount = (
-            str(op.value["from"]),
-            str(op.value["to"]),
-            op.value["amount"],
-        )
+        source_account = str(op.value["from"])
+        target_account = str(op.value["to"])
+        amount = op.value["amount"]
         if self.accounts[source_account] < amount:
             return fail(op, "refused")
         self.accounts[source_account] -= amount
@@ -91,7 +91,8 @@ def run_and_check(name: str, seed: int, bug_probability: float = 0, **options: A
         WORKLOADS_BY_SYSTEM["program"][name], nodes=("n1",), rng=Random(seed), **options
     )
     workload = workload.for_system(frozenset(dir(FakeServiceStore)))
-    store, clients = FakeServiceStore(bug_probability, Random(seed)), {}
+    store = FakeServiceStore(bug_probability, Random(seed))
+    clients = {}
     store.is_bank = name == "bank"
 
     def respond(op: Op, rng: Random) -> Op:
@@ -140,7 +141,8 @@ def test_seeded_bug_is_detected(name: str, expected_message: str, seeds: Seeds) 
 
 
 def test_duplicate_delivery_is_noted_or_forbidden() -> None:
-    put, take = invoke("enqueue", 1, process=0, key=0), invoke("dequeue", process=0, key=0)
+    put = invoke("enqueue", 1, process=0, key=0)
+    take = invoke("dequeue", process=0, key=0)
     ops = [put, ok(put), take, ok(take, 1), take, ok(take, 1), take, ok(take, None)]
 
     def check_queue(**options: Any) -> CheckResult:
@@ -149,7 +151,8 @@ def test_duplicate_delivery_is_noted_or_forbidden() -> None:
         )
         return workload.checkers["queue"].check(History(ops), UnlimitedBudget())
 
-    allowed, forbidden = check_queue(), check_queue(duplicates=False)
+    allowed = check_queue()
+    forbidden = check_queue(duplicates=False)
     assert allowed.verdict == "valid"
     assert warn_duplicate_deliveries({"queue": allowed})[0].code == NoteCode.DUPLICATE_DELIVERIES
     assert forbidden.verdict == "invalid" and "had already dequeued" in str(forbidden.message)

@@ -49,11 +49,13 @@ class FakeTxnStore:
 
     def __init__(self, loss_probability: float, rng: Random) -> None:
         self.values: dict[Any, Any] = {}
-        self.loss_probability, self.rng = loss_probability, rng
+        self.loss_probability = loss_probability
+        self.rng = rng
         self.position = 0
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
-        values, results = dict(self.values), []
+        values = dict(self.values)
+        results = []
         micro_ops = op.value if op.f == "txn" else [[op.f[0], op.key, op.value]]  # A read or write.
         for f, key, value in micro_ops:
             if f != "r":
@@ -69,7 +71,8 @@ class FakeTxnStore:
 
 def run_and_check(name: str, seed: int, duration: int, loss_probability: float = 0) -> CheckResult:
     workload = build_workload(REGISTRY[name], nodes=("n1",), rng=Random(seed))
-    store, clients = FakeTxnStore(loss_probability, Random(seed)), {}
+    store = FakeTxnStore(loss_probability, Random(seed))
+    clients = {}
 
     def respond(op: Op, rng: Random) -> Op:
         if op.process not in clients:

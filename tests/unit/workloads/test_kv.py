@@ -28,7 +28,8 @@ class FakeKvStore:
 
     def __init__(self, failing: float = 0.0, twice: float = 0.0) -> None:
         self.values: dict[Any, Any] = {}
-        self.failing, self.twice = failing, twice
+        self.failing = failing
+        self.twice = twice
 
     def __call__(self, op: Op, rng: Random) -> Op:
         lost = rng.random() < self.failing

@@ -32,7 +32,7 @@ def test_only_workloads_with_seeded_bugs_declare_the_bug_option() -> None:
         name
         for name, options_class in declared.items()
         if options_class and "bug" in options_class.__struct_fields__
-    } == {*SEEDED_BUG_MODULES}
+    } == set(SEEDED_BUG_MODULES)
 
 
 def test_service_requires_a_system_with_services() -> None:

@@ -35,7 +35,8 @@ class FakeListStore:
         self.torn = torn
 
     def __call__(self, op: Op, rng: Random) -> Op:
-        lost, torn = rng.random() < 0.05, rng.random() < self.torn
+        lost = rng.random() < 0.05
+        torn = rng.random() < self.torn
         if lost and rng.random() < 0.5:
             return info(op, "timeout")
         results = []
@@ -115,7 +116,7 @@ def test_isolation_anomaly_is_classified_within_a_few_seeds(
         loaded_plan = load_plan(find_bundled_plan(plan), [bug, "time_limit=4s", f"seed={seed}"])
         data = run_plan(loaded_plan, RunOptions(started=STARTED)).results["transactions"].data
         results.append((*data["names"], data["strongest"]))
-        if {anomaly, strongest} <= {*results[-1]}:
+        if {anomaly, strongest} <= set(results[-1]):
             return
     pytest.fail(f"with {bug}, {plan} showed only {results}")
 

@@ -218,7 +218,8 @@ def always(
         TypeError: If the decorated object is not an ordinary function.
         ValueError: If a duration is invalid.
     """
-    limit, interval = _parse_duration("within", within), _parse_period("every", every)
+    limit = _parse_duration("within", within)
+    interval = _parse_period("every", every)
     mark = PropertyMark(str(name), PropertyKind.ALWAYS, limit, interval)
     return _apply_mark(function, 'always(every="2s")', mark)
 

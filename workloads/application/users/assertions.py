@@ -25,7 +25,8 @@ from weaklink.harness.properties.values import equality_key, format_sample
 from weaklink.workloads.application.users.json_values import to_json_data
 
 _HOOKS_NAME = "__weaklink_assertions__"
-_SUPERSET_OPERATORS, _SUBSET_OPERATORS = ("GtE", "Gt"), ("LtE", "Lt")
+_SUPERSET_OPERATORS = ("GtE", "Gt")
+_SUBSET_OPERATORS = ("LtE", "Lt")
 # The members of `httpx.Response`.
 _STATUS_ATTRIBUTES = frozenset(
     ("status_code", "is_success", "is_redirect", "is_error", "is_client_error", "is_server_error",
@@ -46,7 +47,8 @@ class AssertionTrace:
     """
 
     def __init__(self, source: str, operator: str) -> None:
-        self.source, self.operator = source, operator
+        self.source = source
+        self.operator = operator
         self.operands: list[tuple[str, Any]] = []
 
     def describe(self) -> str:
@@ -69,7 +71,7 @@ class AssertionTrace:
         """Return the elements that made a condition on collections false, as JSON data."""
         match self.operator, [value for _, value in self.operands]:
             case "Not", [Set() | list() | tuple() | Mapping() as elements]:
-                return [*map(to_json_data, _list_elements(elements))]
+                return list(map(to_json_data, _list_elements(elements)))
             case "In" | "NotIn", [element, _]:
                 return [to_json_data(element)]
         return [value for _, values in self._find_differences() for value in values]
@@ -90,7 +92,7 @@ class AssertionTrace:
         if not all(isinstance(value, Set | list | tuple | Mapping) for _, value in self.operands):
             return []
         left, right = (
-            [*map(to_json_data, value.items() if isinstance(value, Mapping) else value)]
+            list(map(to_json_data, value.items() if isinstance(value, Mapping) else value))
             for value in (_sort_set(value) for _, value in self.operands)
         )
         sides = [
@@ -106,7 +108,7 @@ def _sort_set(collection: Any) -> Any:
 
 
 def _list_elements(collection: Any) -> list[Any]:
-    return [*_sort_set(collection)]
+    return list(_sort_set(collection))
 
 
 def _subtract(values: list[Any], others: list[Any]) -> list[Any]:
@@ -164,7 +166,9 @@ HOOKS = AssertionHooks()
 
 class _AssertionRewriter(ast.NodeTransformer):
     def visit_Assert(self, node: ast.Assert) -> ast.Assert:
-        test, source, operator = node.test, ast.unparse(node.test), ""
+        test = node.test
+        source = ast.unparse(node.test)
+        operator = ""
         if isinstance(test, ast.Tuple) and test.elts:
             message = "this assertion is always true; remove the parentheses"
             raise SyntaxError(message, (None, node.lineno, node.col_offset, None))
@@ -172,7 +176,8 @@ class _AssertionRewriter(ast.NodeTransformer):
             operator = type(test.ops[0]).__name__
             test.left, *test.comparators = map(_keep, (test.left, *test.comparators))
         elif isinstance(test, ast.UnaryOp) and isinstance(test.op, ast.Not):
-            operator, test.operand = "Not", _keep(test.operand)
+            operator = "Not"
+            test.operand = _keep(test.operand)
         begin = _call_hook("begin", ast.Constant(source), ast.Constant(operator))
         node.test = ast.copy_location(_call_hook("end", begin, test), test)
         return node
@@ -184,7 +189,7 @@ def _keep(operand: ast.expr) -> ast.expr:
 
 def _call_hook(name: str, *arguments: ast.expr) -> ast.expr:
     hook = ast.Attribute(ast.Name(_HOOKS_NAME, ast.Load()), name, ast.Load())
-    return ast.Call(hook, [*arguments], [])
+    return ast.Call(hook, list(arguments), [])
 
 
 def is_instrumented(frame: FrameType) -> bool:

@@ -82,7 +82,8 @@ class UserClientFactory:
         self.operations = {operation.name: operation for operation in operations}
         self.running: dict[int, Activity] = {}
         self._timeout = timeout
-        self._numbers, self._start_lock = count(), asyncio.Lock()
+        self._numbers = count()
+        self._start_lock = asyncio.Lock()
         self._succeeded: set[str] = set()
         self._exception_counts = Counter[tuple[str, tuple[str, int]]]()
 
@@ -138,11 +139,14 @@ class UserClient:
     """One user. Its instance is replaced if it hangs, keeps failing or needs a new login."""
 
     def __init__(self, factory: UserClientFactory, urls: ServiceUrls, number: int) -> None:
-        self._factory, self._urls, self._number = factory, urls, number
+        self._factory = factory
+        self._urls = urls
+        self._number = number
         self._session: UserSession | None = None
         self._start_count = self._exception_streak = 0
         # A mutation that repeats an invocation must send the same values again.
-        self._last_index, self._unique_numbers = -1, list[int]()
+        self._last_index = -1
+        self._unique_numbers = list[int]()
 
     async def start_before_workload(self) -> None:
         """Call `on_start` until it succeeds, or until a retry is pointless."""
@@ -166,7 +170,8 @@ class UserClient:
     async def _start(self, activity: Activity) -> tuple[CallResult, str]:
         """Create an instance and call `on_start`. Return its result, and why it failed or ""."""
         self._session = session = UserSession(self._factory.population, self._urls, self._number)
-        self._start_count, self._exception_streak = self._start_count + 1, 0
+        self._start_count = self._start_count + 1
+        self._exception_streak = 0
         self._prepare_call(session, None)
         trace_step("on_start")
         result = await session.call(activity, session.start_user)
@@ -183,17 +188,20 @@ class UserClient:
         Raises:
             WorkloadCodeError: If the user's code has a bug.
         """
-        factory, timeout_s = self._factory, self._get_timeout_s(op.f)
+        factory = self._factory
+        timeout_s = self._get_timeout_s(op.f)
         has_login = factory.population.user_class.on_start is not User.on_start
         reuses_login = has_login and self._session is not None
         if self._session is None:
             _, failure = await self._start(Activity(max(timeout_s, RESTART_TIMEOUT_S)))
             if failure:
                 return fail(op, ["unavailable", failure], node=self._urls.home, served=False)
-        session, operation = self._session, factory.operations[op.f]
+        session = self._session
+        operation = factory.operations[op.f]
         assert session is not None
         if op.index != self._last_index:
-            self._last_index, self._unique_numbers = op.index, []
+            self._last_index = op.index
+            self._unique_numbers = []
         activity = Activity(
             timeout_s,
             self._unique_numbers,
@@ -256,7 +264,8 @@ class UserClient:
     async def close(self) -> None:
         """Call `on_stop`, and end the user's thread."""
         if self._session is not None:
-            session, self._session = self._session, None
+            session = self._session
+            self._session = None
             stopped = session.close()
             try:
                 await asyncio.wait([stopped], timeout=STOP_TIMEOUT_S)
@@ -303,7 +312,8 @@ class ScriptedUser(UserClient):
         return SCRIPT_TIMEOUT_S
 
     def _prepare_call(self, session: UserSession, op: Op | None) -> None:
-        session.user.random, session.ignores_request_timeouts = self._random, True
+        session.user.random = self._random
+        session.ignores_request_timeouts = True
         self._random.seed(op.f if op else "on_start")
 
     def _discard_session(self) -> None:

@@ -38,9 +38,10 @@ def relate_assertion_to_errors(
         return replace(outcome, is_served=False)
     if find_untracked_error_status(requests, result, in_any_variable=True):
         return replace(outcome, is_served=False, is_error_handled=True)
-    outcomes, handled = [exchange.classify() for exchange in exchanges], []
+    outcomes = [exchange.classify() for exchange in exchanges]
+    handled = []
     for index, (exchange, error) in enumerate(zip(exchanges, outcomes, strict=True)):
-        later = [*zip(exchanges, outcomes, strict=True)][index + 1 :]
+        later = list(zip(exchanges, outcomes, strict=True))[index + 1 :]
         is_repeated = any(it.identity == exchange.identity and end.type == OK for it, end in later)
         if error.is_served or (is_repeated and error.needs_login):
             continue

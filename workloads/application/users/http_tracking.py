@@ -58,7 +58,8 @@ class HttpExchange:
     """
 
     def __init__(self, request: httpx.Request, login_paths: Collection[str] = ()) -> None:
-        self.request, self._login_paths = request, login_paths
+        self.request = request
+        self._login_paths = login_paths
         self._thread = threading.current_thread()
         self.response: httpx.Response | None = None
         self.error: Exception | None = None
@@ -103,7 +104,8 @@ class HttpExchange:
         """Return the outcome of this request alone."""
         if self.response is None:
             return classify_transport_error(self.request, self.error or TimeoutError())
-        parsed, template = self.parse_response(), _WRITE if self.is_write else _READ
+        parsed = self.parse_response()
+        template = _WRITE if self.is_write else _READ
         if self.is_accepted:
             template = replace(template, ok_if=(ResponseCondition(status=(parsed.status,)),))
         return classify_http_response(self.response, parsed, template, self._login_paths)

@@ -28,7 +28,8 @@ class OperationRecord(Mapping[str, Any]):
         times: tuple[float | None, float | None] = (None, None),
         history_index: int | None = None,
     ) -> None:
-        self._fields, self._history_index = fields, history_index
+        self._fields = fields
+        self._history_index = history_index
         self.outcome = outcome
         self.start_time, self.end_time = times
 

@@ -39,7 +39,8 @@ class _InstrumentingFinder:
     """
 
     def __init__(self, name: str, directories: Sequence[str]) -> None:
-        self._name, self._directories = name, directories
+        self._name = name
+        self._directories = directories
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -146,7 +147,7 @@ def describe_operations(user_class: type[User]) -> tuple[PythonOperation, ...]:
     operations = []
     for name, mark in marks.items():
         method = members[name]
-        if problem := next(_find_operation_problems(name, method, [*marks]), ""):
+        if problem := next(_find_operation_problems(name, method, list(marks)), ""):
             raise _definition_error(method, problem)
         assert isinstance(mark, OperationMark)
         inputs = tuple(_list_required_parameters(method)[1:])
@@ -197,7 +198,8 @@ def load_property_function(reference: str, python_path: str) -> Callable[..., An
 
 def describe_property(function: Any, reference: str) -> PythonProperty:
     """Return the property that a decorated function defines. Raise OptionError if it is invalid."""
-    mark, name = _get_mark(function), reference.partition(":")[2]
+    mark = _get_mark(function)
+    name = reference.partition(":")[2]
     if isinstance(mark, OperationMark):
         raise _definition_error(function, f"the operation {name} must be a method of a User class")
     if mark is None:

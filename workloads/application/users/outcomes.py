@@ -168,13 +168,15 @@ def may_be_bug(error: BaseException) -> bool:
 def locate_exception(error: BaseException) -> tuple[str, int]:
     """Return the file and line of the user's code that raised an exception, or `("", 0)`."""
     if isinstance(error, SyntaxError) and error.filename:
-        file, line = error.filename, error.lineno or 0
+        file = error.filename
+        line = error.lineno or 0
     else:
         file, line = find_user_code_location(error) or ("", 0)
     if not file:  # The user's module may be installed.
         for frame, number in walk_tb(error.__traceback__):
             if is_instrumented(frame):
-                file, line = frame.f_code.co_filename, number
+                file = frame.f_code.co_filename
+                line = number
     is_below_cwd = file.startswith(os.path.join(os.getcwd(), ""))
     return (os.path.relpath(file) if is_below_cwd else file), line
 

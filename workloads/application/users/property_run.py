@@ -61,7 +61,8 @@ from weaklink.workloads.application.users.session import (
 T = TypeVar("T")
 MIN_EVALUATION_TIMEOUT_S = 60.0  # A function may send one request for each operation.
 REQUEST_TIMEOUT_S = 10.0
-MAX_RECORDED_OBSERVATIONS, MAX_OFFENDING_VALUES = 20, 100
+MAX_RECORDED_OBSERVATIONS = 20
+MAX_OFFENDING_VALUES = 100
 
 
 class PropertyQueryError(Exception):
@@ -99,7 +100,9 @@ class PropertyRun:
     def __init__(
         self, target: PropertyTarget, context: EvaluationContext, session: UserSession
     ) -> None:
-        self._target, self._context, self._session = target, context, session
+        self._target = target
+        self._context = context
+        self._session = session
         self._loop = asyncio.get_running_loop()
         self._observed: list[str] = []
         self._comparisons: list[ValueComparison] = []
@@ -206,7 +209,7 @@ class PropertyRun:
         words = [str(to_json_data(word)) for word in command]
         if not words or " " in words[0]:
             raise ApiMisuseError('pass each word separately, as in run.redis("GET", "key")')
-        query = {"redis": [*map(protect_braces, words)], "service": service, "node": node}
+        query = {"redis": list(map(protect_braces, words)), "service": service, "node": node}
         return self._query(query, " ".join(words), {})
 
     def stub(self, service: str) -> StubCalls:
@@ -310,7 +313,7 @@ class PropertyRun:
             raise TypeError(f"expected a list of values, got {truncate_middle(repr(values), 80)}")
         if isinstance(values, set | frozenset):
             values = to_json_data(values)
-        values = [*values]
+        values = list(values)
         if opaque := next(filter(is_opaque_object, values), None):
             kind = type(opaque).__name__
             raise ApiMisuseError(f"cannot compare {field} with a {kind}: pass one of its fields")
@@ -333,7 +336,9 @@ class PropertyRun:
         self._require_operation(name)
 
         async def list_records() -> list[OperationRecord]:
-            return [*map(self._to_record, filter(is_wanted, self._context.operations.calls(name)))]
+            return list(
+                map(self._to_record, filter(is_wanted, self._context.operations.calls(name)))
+            )
 
         records = self._wait(list_records)
         self._observed.append(f"{len(records)} {name} operations")
@@ -377,8 +382,11 @@ class PropertyRun:
         return asyncio.run_coroutine_threadsafe(call(), self._loop).result()
 
     def _start_user(self) -> None:
-        session, requests = self._session, self._session.activity.requests
-        result, passed, target = CallResult(), HOOKS.passed, self._target
+        session = self._session
+        requests = self._session.activity.requests
+        result = CallResult()
+        passed = HOOKS.passed
+        target = self._target
         try:
             session.start_user()
             if headers := self._wait(
@@ -403,7 +411,9 @@ class PropertyEvaluator:
     def __init__(
         self, prop: PythonProperty, function: Callable[[PropertyRun], Any], target: PropertyTarget
     ) -> None:
-        self._property, self._function, self._target = prop, function, target
+        self._property = prop
+        self._function = function
+        self._target = target
         self._session: UserSession | None = None
         self._session_count = 0
         self._has_revealed_urls = False  # The function may keep a client between evaluations.
@@ -426,7 +436,8 @@ class PropertyEvaluator:
     async def _call_function(self, context: EvaluationContext) -> tuple[QueryAnswer, bool]:
         """Return the answer of one call, and whether its user lost a login or a connection."""
         if self._session is None:
-            population, self._session_count = self._target.users.population, self._session_count + 1
+            population = self._target.users.population
+            self._session_count = self._session_count + 1
             self._session = UserSession(population, self._target.urls, 0, REQUEST_TIMEOUT_S)
             self._session.seed_random(f"property/{self._property.name}/{self._session_count}")
         session = self._session
@@ -438,7 +449,7 @@ class PropertyEvaluator:
             if activity.is_abandoned:
                 self.close()
         self._raise_if_bug(result)
-        problems = [*filter(None, (it.find_problem() for it in activity.requests.exchanges[:]))]
+        problems = list(filter(None, (it.find_problem() for it in activity.requests.exchanges[:])))
         self._has_revealed_urls |= run._has_revealed_urls
         kind = self._classify_exception(activity, result.error)
         failure = run._query_error or _find_request_failure(problems)
@@ -515,7 +526,8 @@ def _build_report(
         for exchange in activity.requests.exchanges
         if exchange.response
     ]
-    failure, error = None, ""
+    failure = None
+    error = ""
     if result.error and is_failed_check(result.error):
         trace = result.failed_assertion
         failure = FailedAssertion(
@@ -530,7 +542,7 @@ def _build_report(
         problem = last[0].find_problem() if last else None
         error = describe_user_exception(result.error)
         error += f"; after {problem.code}: {problem.detail}" if problem else ""
-    observed = [*dict.fromkeys((*run._observed, *responses))][:MAX_RECORDED_OBSERVATIONS]
+    observed = list(dict.fromkeys((*run._observed, *responses)))[:MAX_RECORDED_OBSERVATIONS]
     report = FunctionReport(observed, run._comparisons, result.passed_assertions, failure)
     return replace(report, error=error, error_kind=error_kind) if error else report
 

@@ -59,8 +59,10 @@ class PythonRuntime:
         queries: QueryExecutor,
         operation_names: frozenset[str],
     ) -> None:
-        self._system, self._functions = system, code.functions
-        self._queries, self._operation_names = queries, operation_names
+        self._system = system
+        self._functions = code.functions
+        self._queries = queries
+        self._operation_names = operation_names
         timeout = system.client_settings.timeout
         self._users = UserClientFactory(code.user_class, code.operations, code.seed, timeout)
         self.client_settings = self._users.client_settings

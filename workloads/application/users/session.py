@@ -96,7 +96,8 @@ class UserPopulation:
     """
 
     def __init__(self, user_class: type[User], seed: int) -> None:
-        self.user_class, self.seed = user_class, seed
+        self.user_class = user_class
+        self.seed = seed
         self.unique_numbers = count(1)
         self.uses_other_clients = False
 
@@ -123,8 +124,10 @@ class Activity:
         is_operation: bool = False,
         retry_for_s: float = 0,
     ) -> None:
-        self.retry_for_s, self.retry_deadline = retry_for_s, time.monotonic() + retry_for_s
-        self.timeout_s, self.deadline = timeout_s, time.monotonic() + timeout_s
+        self.retry_for_s = retry_for_s
+        self.retry_deadline = time.monotonic() + retry_for_s
+        self.timeout_s = timeout_s
+        self.deadline = time.monotonic() + timeout_s
         self.unique_numbers = [] if unique_numbers is None else unique_numbers
         self.unique_count = self.status_checks = self.result_checks = 0
         self.requests = RequestLog()
@@ -204,7 +207,8 @@ class _TrackingTransport(httpx.HTTPTransport):
 
     def __init__(self, session: UserSession, request_timeout_s: float) -> None:
         super().__init__(verify=get_client_context())
-        self._session, self._request_timeout_s = session, request_timeout_s
+        self._session = session
+        self._request_timeout_s = request_timeout_s
         self.is_streaming = False
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
@@ -231,7 +235,8 @@ class _TrackingTransport(httpx.HTTPTransport):
             time.sleep(RETRY_INTERVAL_S)
 
     def _send(self, activity: Activity, exchange: HttpExchange) -> httpx.Response:
-        request, attempt_s = exchange.request, activity.timeout_s - activity.retry_for_s
+        request = exchange.request
+        attempt_s = activity.timeout_s - activity.retry_for_s
         remaining_s = max(0.001, min(attempt_s, activity.deadline - time.monotonic()))
         timeouts = {
             phase: min(limit or self._request_timeout_s, remaining_s)
@@ -274,7 +279,8 @@ class _AnyOriginJar(CookieJar):
     """Drops the `Domain` and `Secure` of cookies, because httpx ignores a jar's policy to send."""
 
     def set_cookie(self, cookie: Cookie) -> None:
-        cookie.domain, cookie.secure = "", False
+        cookie.domain = ""
+        cookie.secure = False
         super().set_cookie(cookie)
 
     def clear(
@@ -297,7 +303,8 @@ class _TrackingClient(httpx.Client):
             timeout=None,
             trust_env=False,
         )
-        self._tracker, self._population = transport, population
+        self._tracker = transport
+        self._population = population
 
     @property
     def base_url(self) -> httpx.URL:
@@ -340,7 +347,8 @@ class UserSession:
         number: int,
         request_timeout_s: float = float("inf"),
     ) -> None:
-        self.urls, self._population = urls, population
+        self.urls = urls
+        self._population = population
         self.activity = Activity(0)
         self.login_paths: Collection[str] = ()
         self.ignores_request_timeouts = False

@@ -39,7 +39,8 @@ def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | N
 
     The value should have been in [lower, upper]. Returns None if none of these descriptions fits.
     """
-    ops, culprit = context.ops, context.culprit
+    ops = context.ops
+    culprit = context.culprit
     returned = culprit.result or 0
     subject = f"{context.serving_node() or phrases.with_article(culprit.f)} returned {returned}"
     earlier_ops = [op for op in ops if op.ret < culprit.ret and type(op.result) is int]
@@ -70,7 +71,9 @@ def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
 
     The result is None unless the object is a counter that only grows.
     """
-    model, ops, culprit = context.model, context.ops, context.culprit
+    model = context.model
+    ops = context.ops
+    culprit = context.culprit
     increments = select_ops(ops, lambda f, _: f == "increment")
     if (
         context.model_name not in ("counter", "kv")
@@ -115,7 +118,8 @@ def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
     """Explain a counter or list violation that became evident when `last_op` returned."""
-    ops, kind = (*violation.ops, last_op), violation.kind
+    ops = (*violation.ops, last_op)
+    kind = violation.kind
     if kind != OUT_OF_ORDER:
         code, sentence = _describe_mismatch(history, violation)
         return build_explanation(code, ops, (), sentence, kind)
@@ -161,11 +165,10 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
     This covers divergent lists, duplicates, elements that were never appended, and totals out of
     range.
     """
-    first, second = violation.ops[0], violation.ops[-1]
-    op_text, value_text = (
-        describe_op(history, first).full_text,
-        formatting.format_value(violation.value),
-    )
+    first = violation.ops[0]
+    second = violation.ops[-1]
+    op_text = describe_op(history, first).full_text
+    value_text = formatting.format_value(violation.value)
     if violation.kind == DIVERGENT_READS:
         difference = _describe_divergence(second.result, first.result)
         return FindingCode.DIVERGENT_READS, phrases.format_conflict(
@@ -193,7 +196,8 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
 def _describe_divergence(a: Any, b: Any) -> str:
     """Describe the first position at which two lists differ, and their elements there."""
     index = next(i for i, pair in enumerate(zip(a, b, strict=False)) if not values_equal(*pair))
-    left, right = formatting.format_value(a[index]), formatting.format_value(b[index])
+    left = formatting.format_value(a[index])
+    right = formatting.format_value(b[index])
     prefix = "neither list is a prefix of the other"
     return f"{prefix}; at position {index + 1}, one has {left} and the other has {right}"
 

@@ -61,10 +61,8 @@ def format_headline(context: HeadlineContext) -> str:
         specific = locks_and_ids.format_headline(context)
     elif context.model_name == "versioned-register":
         specific = versions.format_headline(context)
-    f, outcome = (
-        context.history.ops[context.culprit.op_id].f,
-        str(describe_op(context.history, context.culprit).outcome).rstrip(","),
-    )
+    f = context.history.ops[context.culprit.op_id].f
+    outcome = str(describe_op(context.history, context.culprit).outcome).rstrip(",")
     subject = phrases.with_article(OP_NOUNS.get(f, f)) + (
         f" through {context.serving_node()}" if context.serving_node() else ""
     )
@@ -149,7 +147,7 @@ def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operat
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
         return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
     states_text = formatting.join_with_conjunction(
-        [*dict.fromkeys(map(model.format_state, states))], "or"
+        list(dict.fromkeys(map(model.format_state, states))), "or"
     )
     return f", when the {model.state_noun} could only have been {states_text}"
 
@@ -184,10 +182,8 @@ def _describe_self_contradiction(op: Operation) -> str:
         )
         verb, previous = last_access.get(value_key(key), ("", value))
         if f in ("r", *READ_OPS) and not values_equal(previous, value):
-            previous_text, read_text = (
-                formatting.format_value(previous),
-                formatting.format_value(value),
-            )
+            previous_text = formatting.format_value(previous)
+            read_text = formatting.format_value(value)
             return f", though it had {verb} {previous_text} and then read {read_text}"
         last_access[value_key(key)] = ("read" if f in ("r", *READ_OPS) else "written", value)
         if f not in ("r", *READ_OPS, "w", "write", "put"):
@@ -307,7 +303,9 @@ def _is_legal_in_any(model: Model, states: Sequence[Any], op: Operation) -> bool
 
 def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
     """Explain why `op` is illegal in `state`, as in "returned 4, but the value is 7"."""
-    f, value, result = op.f, op.value, op.result
+    f = op.f
+    value = op.value
+    result = op.result
     reason = model.explain_illegal(state, f, value, result)
     if reason is not None:
         return str(reason)

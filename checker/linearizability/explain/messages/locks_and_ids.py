@@ -24,7 +24,9 @@ def format_headline(context: HeadlineContext) -> str | None:
 
     Returns None if no specific description fits.
     """
-    name, ops, culprit = context.model_name, context.ops, context.culprit
+    name = context.model_name
+    ops = context.ops
+    culprit = context.culprit
     if name == "unique-ids":
         return f"the id {formatting.format_value(culprit.result)} was given out twice"
     if name == "semaphore":

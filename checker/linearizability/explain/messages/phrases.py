@@ -61,7 +61,8 @@ def format_after(history: History, later: Operation, earlier: Operation) -> str:
     For example: "read by process 3 returned 4 at 9 ms, 2 ms after write 7 by process 1 had been
     acknowledged".
     """
-    second, first = describe_op(history, later), describe_op(history, earlier)
+    second = describe_op(history, later)
+    first = describe_op(history, earlier)
     if get_call(history, later.op_id).is_indeterminate:
         return f"{second} was called after {format_past_outcome(first)}"
     gap = "after"
@@ -163,7 +164,8 @@ def find_failed_write(history: History, op_id: int, wanted: Any) -> tuple[int | 
 
 def writes_value(call: Call, value: Any) -> bool:
     """Return whether a call tried to write or add `value`."""
-    f, argument = call.invoke.f, call.invoke.value
+    f = call.invoke.f
+    argument = call.invoke.value
     return f in ("write", "cas", "add") and values_equal(
         freeze(argument[1] if f == "cas" else argument), value
     )

@@ -40,7 +40,9 @@ PAST_PARTICIPLES = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted
 
 def format_headline(context: HeadlineContext) -> str | None:
     """Summarize a queue or stack violation in one line, or return None if no wording fits."""
-    noun, ops, culprit = COLLECTION_NOUNS[context.model_name], context.ops, context.culprit
+    noun = COLLECTION_NOUNS[context.model_name]
+    ops = context.ops
+    culprit = context.culprit
     if culprit.f not in formatting.REMOVAL_OPS or culprit.result is UNKNOWN:
         return None
     if culprit.result is None or context.explanation.kind == NOT_EMPTY:
@@ -66,11 +68,10 @@ def explain_violation(
             if violation.kind == NOT_EMPTY
             else FindingCode.OUT_OF_ORDER_DELIVERY
         )
-        culprit, mentioned = (
-            _find_culprit(violation),
-            [violation.offending_op, *(p.put for p in violation.pairs)],
-        )
-        sentence, edges = _describe_disorder(history, violation), _forced_edges(violation)
+        culprit = _find_culprit(violation)
+        mentioned = [violation.offending_op, *(p.put for p in violation.pairs)]
+        sentence = _describe_disorder(history, violation)
+        edges = _forced_edges(violation)
         if unknown_takes := violation.indeterminate_takes:
             takes_text = (
                 unknown_takes[0].f
@@ -81,7 +82,8 @@ def explain_violation(
         sentence += phrases.evidence_suffix(history, last_op, mentioned)
     elif violation.kind == TAKEN_TWICE:
         code = FindingCode.DUPLICATE_DELIVERY
-        culprit, (second, first, put) = None, violation.ops
+        culprit = None
+        (second, first, put) = violation.ops
         sentence = phrases.format_conflict(
             history, second, first, f"it was {PAST_PARTICIPLES[put.f]} once"
         )
@@ -118,8 +120,10 @@ def _describe_phantom(
 
 def _describe_disorder(history: History, violation: CollectionViolation) -> str:
     """Describe a queue or stack removal that skipped values that had to be removed first."""
-    culprit, pairs = _find_culprit(violation), violation.pairs
-    values, f = [formatting.format_value(pair.put.value) for pair in pairs], pairs[0].put.f
+    culprit = _find_culprit(violation)
+    pairs = violation.pairs
+    values = [formatting.format_value(pair.put.value) for pair in pairs]
+    f = pairs[0].put.f
     if culprit is None:
         return (
             "no order of the pushes and pops of "

@@ -51,12 +51,10 @@ def format_headline(context: HeadlineContext) -> str | None:
 
     Returns None if no specific description fits.
     """
-    model, ops, explanation, culprit = (
-        context.model,
-        context.ops,
-        context.explanation,
-        context.culprit,
-    )
+    model = context.model
+    ops = context.ops
+    explanation = context.explanation
+    culprit = context.culprit
     if culprit.f == "refused" and (
         culprit.result is UNKNOWN or values_equal(culprit.result, culprit.value[0])
     ):
@@ -129,7 +127,9 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
 
     In any other case, `context.explanation` is returned unchanged.
     """
-    model, ops, explanation = context.model, context.ops, context.explanation
+    model = context.model
+    ops = context.ops
+    explanation = context.explanation
     if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
         return explanation
     new_value = _observed_value(last_op)
@@ -260,7 +260,9 @@ class _RegisterConflictExplainer:
     """
 
     def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
-        self._history, self._conflict, self._last_op = history, conflict, last_op
+        self._history = history
+        self._conflict = conflict
+        self._last_op = last_op
         self._register: UniqueValueRegister = conflict.values
         self._involved = [*conflict.witnesses, *conflict.ops]
 
@@ -285,7 +287,8 @@ class _RegisterConflictExplainer:
 
     def explain_phantom(self) -> ViolationExplanation:
         """Explain a read of a value that had not been written."""
-        first, reader = self._conflict.ops[0], self._conflict.ops[-1]
+        first = self._conflict.ops[0]
+        reader = self._conflict.ops[-1]
         op = self._register.ops[reader]
         wanted = op.value[0] if op.f == "cas" else op.result
         text = self._describe(first).full_text
@@ -325,7 +328,8 @@ class _RegisterConflictExplainer:
         sentence says so already. The text then usually just points out a similar value, or is
         empty.
         """
-        op_id, call = self._last_op.op_id, phrases.get_call(self._history, self._last_op.op_id)
+        op_id = self._last_op.op_id
+        call = phrases.get_call(self._history, self._last_op.op_id)
         if call.is_failed and phrases.writes_value(call, wanted):
             return ", which no other operation tried to write"
         if already_stated:
@@ -369,7 +373,8 @@ class _RegisterConflictExplainer:
         The real-time order of one pair of operations puts the first value before the second.
         Another pair of operations requires the opposite order.
         """
-        first, second = self._conflict.first_edge, self._conflict.second_edge
+        first = self._conflict.first_edge
+        second = self._conflict.second_edge
         edges = self._reads_from_edges(self._involved)
         for (a, b), (c, back) in ((first, second), (second, first)):
             edges += self._forced_edges(a, b) + self._overwrite_edges(a, c, back)
@@ -387,7 +392,8 @@ class _RegisterConflictExplainer:
 
         If `later` is the read that revealed the violation, only the real-time edge is returned.
         """
-        before, after = self._find_value_writer(earlier), self._find_value_writer(later)
+        before = self._find_value_writer(earlier)
+        after = self._find_value_writer(later)
         edges = []
         if before is not None and after is not None and not self._is_failing_reader(later):
             edges.append(self._version_order_edge(before, after, (earlier, later)))
@@ -410,7 +416,8 @@ class _RegisterConflictExplainer:
             return []
         if self._is_failing_reader(back):
             return [_anti_dependency_edge(back, after)]
-        before, chained = self._find_value_writer(a), self._find_value_writer(back)
+        before = self._find_value_writer(a)
+        chained = self._find_value_writer(back)
         if chained is None or chained == before:
             return []
         label = "no write can come between chained compare-and-sets"
@@ -431,7 +438,8 @@ class _RegisterConflictExplainer:
         later, earlier = self._conflict.first_edge
         edges = [*self._reads_from_edges(self._involved), real_time_edge(later, earlier)]
         if self._register.kind[earlier] == READ:  # Otherwise the chain itself closes the cycle.
-            reg, indices = self._register, self._conflict.ops
+            reg = self._register
+            indices = self._conflict.ops
             replacing = (
                 i for i in indices if reg.kind[i] == CAS and reg.old[i] == reg.old[earlier]
             )
@@ -444,10 +452,8 @@ class _RegisterConflictExplainer:
         """Explain a compare-and-set that failed although its expected value was always present."""
         early, failed_cas = self._conflict.first_edge
         edges = self._reads_from_edges(self._conflict.ops)
-        phrase, value = (
-            self._describe(failed_cas),
-            formatting.format_value(self._register.ops[failed_cas].value[0]),
-        )
+        phrase = self._describe(failed_cas)
+        value = formatting.format_value(self._register.ops[failed_cas].value[0])
         sentence = f"{phrase.full_text}, though the value was {value} all that time"
         if early >= 0:
             edges.append(real_time_edge(early, failed_cas))

@@ -37,17 +37,17 @@ def format_headline(context: HeadlineContext) -> str | None:
 
     Returns None if no specific description fits.
     """
-    ops, explanation, culprit = context.ops, context.explanation, context.culprit
+    ops = context.ops
+    explanation = context.explanation
+    culprit = context.culprit
     if any(op.f not in (*READ_OPS, "add", "append", "contains") for op in ops):
         return None  # Elements may have been removed.
     subject = context.serving_node() or "a read"
     adds = [op for op in ops if op.f in ("add", "append") and op.call < culprit.ret]
     acknowledged = [op.value for op in adds if op.ret < culprit.call]
     if culprit.f == "contains":
-        value, added_keys = (
-            formatting.format_value(culprit.value),
-            {value_key(op.value) for op in adds},
-        )
+        value = formatting.format_value(culprit.value)
+        added_keys = {value_key(op.value) for op in adds}
         if culprit.result is True and value_key(culprit.value) not in added_keys:
             return f"{subject} found {value}, which was never added"
         return None if culprit.result else f"{subject} did not find {value}, which had been added"
@@ -62,8 +62,10 @@ def format_headline(context: HeadlineContext) -> str | None:
         )
     if not isinstance(result, (tuple, frozenset)):
         return None
-    seen, added = [*map(value_key, result)], [value_key(op.value) for op in adds]
-    seen_keys, known_keys = set(seen), set(added)
+    seen = list(map(value_key, result))
+    added = [value_key(op.value) for op in adds]
+    seen_keys = set(seen)
+    known_keys = set(added)
     if unexpected := [value for value in result if value_key(value) not in known_keys]:
         reason = (
             "was never added"
@@ -105,14 +107,15 @@ def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
     """Explain a set violation that became evident when `last_op` returned."""
-    first, other, failed_id = violation.ops[0], violation.ops[-1], None
+    first = violation.ops[0]
+    other = violation.ops[-1]
+    failed_id = None
     if violation.kind == WRONG_MEMBERSHIP:
-        code, sentence = FindingCode.ELEMENT_LOST, _describe_lost(history, violation, last_op)
+        code = FindingCode.ELEMENT_LOST
+        sentence = _describe_lost(history, violation, last_op)
     elif violation.kind == OUT_OF_ORDER:
-        code, sentence = (
-            FindingCode.REAL_TIME_CONFLICT,
-            _describe_late(history, first, other, last_op),
-        )
+        code = FindingCode.REAL_TIME_CONFLICT
+        sentence = _describe_late(history, first, other, last_op)
     elif violation.kind == DIVERGENT_READS:
         code = FindingCode.DIVERGENT_READS
         sentence = phrases.format_conflict(

@@ -77,7 +77,8 @@ def _describe_violation(history: History, violation: Contradiction, last_op: Ope
     if violation.kind == SPURIOUS_CAS_FAILURE:
         return f"{op_texts[0]}, though the version must have matched the whole time"
     op = violation.ops[0] if violation.ops[0].is_certain else last_op
-    result_suffix, missing = "", violation.value
+    result_suffix = ""
+    missing = violation.value
     if op.f != "read" and get_version(op.result) is not None:
         result_suffix = f" with {formatting.format_value(op.result)}"
         missing -= get_version(op.result) == missing  # The operation created this version itself.

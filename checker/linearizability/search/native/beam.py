@@ -100,12 +100,16 @@ class _BeamSearch:
     def __init__(
         self, model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
     ) -> None:
-        self._model, self._steps = model, steps
-        self._meter, self._progress, self._pacer = meter, progress, SearchPacer(meter)
+        self._model = model
+        self._steps = steps
+        self._meter = meter
+        self._progress = progress
+        self._pacer = SearchPacer(meter)
         self._search = NativeFrontierSearch(steps.tables)
         self._abstractions: dict[tuple[int, int], AbstractSearch | None] = {}
         self._checkpoints = [self._search.window_start(0)]
-        self._furthest_failure, self._attempts = -1, 0
+        self._furthest_failure = -1
+        self._attempts = 0
 
     def run(self, dfs: depth_first.NativeDepthFirstSearch | None) -> Generator[int, None, int]:
         """Run the beam search until it decides whether the history is linearizable.
@@ -116,7 +120,8 @@ class _BeamSearch:
         `dfs` is an earlier depth-first search that gave up, or None. The beam search continues from
         where `dfs` stopped.
         """
-        search, step = self._search, -1
+        search = self._search
+        step = -1
         if dfs is not None:
             self._checkpoints += dfs.checkpoints()
             step = yield from self._handle_dead_end(dfs.step, dfs.explored)
@@ -244,10 +249,8 @@ class _BeamSearch:
                 if (abstraction := self._abstractions[distinguished, index]) is None:
                     continue
                 search, steps = abstraction
-                start_step, end_step = (
-                    bisect_left(steps, failed_step - size),
-                    bisect_left(steps, failed_step + 1),
-                )
+                start_step = bisect_left(steps, failed_step - size)
+                end_step = bisect_left(steps, failed_step + 1)
                 until = min(search.step_count, end_step + (WINDOW_LOOKAHEAD if attempts > 2 else 0))
                 budget = min(
                     INITIAL_WINDOW_BUDGET << (2 * (attempts - max(1, distinguished))),

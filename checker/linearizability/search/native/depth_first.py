@@ -95,11 +95,13 @@ class NativeDepthFirstSearch:
         If the bounded stack has dropped old branching points, its oldest position is skipped. Some
         choices at that position may have been dropped, and could not be revised.
         """
-        kernel, choices = self._kernel, self._choices
+        kernel = self._kernel
+        choices = self._choices
         saved = choices[np.arange(kernel.bottom, kernel.top) & (len(choices) - 1)]
         steps, firsts = np.unique(saved[:, 0].astype(np.int64), return_index=True)
         if kernel.bottom > 0:
-            steps, firsts = steps[1:], firsts[1:]
+            steps = steps[1:]
+            firsts = firsts[1:]
         indices: list[int] = []
         distance = CHECKPOINT_DISTANCE
         while distance <= self.step:

@@ -72,7 +72,8 @@ class SearchPacer:
 
     def __init__(self, meter: MemoryMeter) -> None:
         self.work_left = CONFIGS_PER_SLICE  # in the current slice
-        self._meter, self._used = meter, 0
+        self._meter = meter
+        self._used = 0
 
     @property
     def free_bytes(self) -> int:
@@ -88,7 +89,8 @@ class SearchPacer:
         """
         self.work_left -= work
         if self.work_left <= 0:
-            self.work_left, self._used = CONFIGS_PER_SLICE, memory_bytes // BYTES_PER_CONFIG
+            self.work_left = CONFIGS_PER_SLICE
+            self._used = memory_bytes // BYTES_PER_CONFIG
             yield self._used
 
 
@@ -169,7 +171,8 @@ class NativeFrontierSearch:
 
     def restore(self, checkpoint: FrontierCheckpoint) -> None:
         """Reset the search to a checkpoint."""
-        tables, step = self._tables, checkpoint.step
+        tables = self._tables
+        step = checkpoint.step
         open_ops = []
         if step or len(self._crossing):
             opened = open_ops_at(tables, step, tables.called[step - 1] if step else 0)

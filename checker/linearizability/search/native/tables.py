@@ -67,7 +67,9 @@ class TabulatedSteps:
 
     def __init__(self, states: StateArrays, ops: OperationTable) -> None:
         call, ret, ranks = ops.dense_ranks()
-        call, ret, class_of = as_buffer(call), as_buffer(ret), as_buffer(ops.columns[2], "i")
+        call = as_buffer(call)
+        ret = as_buffer(ret)
+        class_of = as_buffer(ops.columns[2], "i")
         self._kept = select_relevant_ops(ret, class_of, states)
         slot, order, returns, called, bits = lay_out_steps(
             call, ret, memoryview(self._kept), len(ranks)

@@ -62,7 +62,8 @@ def exclude_results(build: Mapping[str, Any], scratch: Path) -> Iterator[dict[st
         InfrastructureError: If a context cannot be copied.
     """
     with tempfile.TemporaryDirectory(dir=scratch) as directory:
-        changed, dockerfile = {**build}, build.get("dockerfile", "Dockerfile")
+        changed = {**build}
+        dockerfile = build.get("dockerfile", "Dockerfile")
         changed["context"] = _stage(build["context"], dockerfile, Path(directory, "context"))
         if changed["context"] != build["context"] and "dockerfile_inline" not in build:
             path = Path(build["context"], dockerfile)
@@ -82,7 +83,7 @@ def _stage(context: str, dockerfile: str, target: Path) -> str:
     if not (root.is_absolute() and root.is_dir()):  # A URL, or a mistake that Compose reports.
         return context
     try:
-        entries = [*_walk(root, PurePosixPath(), _read_rules(root, dockerfile))]
+        entries = list(_walk(root, PurePosixPath(), _read_rules(root, dockerfile)))
         if not any(is_output for _, is_output in entries):
             return context
         _copy(root, [PurePosixPath(), *(it for it, is_output in entries if not is_output)], target)
@@ -96,7 +97,8 @@ def _stage(context: str, dockerfile: str, target: Path) -> str:
 
 def _read_rules(root: Path, dockerfile: str) -> list[IgnoreRules]:
     """Return the rules of the context, and any of the Dockerfile, which BuildKit prefers."""
-    general, specific = root / IGNORE_FILE, root / f"{dockerfile}{IGNORE_FILE}"
+    general = root / IGNORE_FILE
+    specific = root / f"{dockerfile}{IGNORE_FILE}"
     needed = [os.path.relpath(it, root) for it in (general, specific, root / dockerfile)]
     needed.append(os.path.relpath((root / dockerfile).resolve(), root.resolve()))
     texts = [
@@ -113,7 +115,7 @@ def _walk(
     if not os.access(root / directory, os.R_OK | os.X_OK):
         return
     outputs = list_outputs(root / directory)
-    for entry in [*os.scandir(root / directory)]:
+    for entry in list(os.scandir(root / directory)):
         path = directory / entry.name
         if not all(it.ignores_tree(path) for it in rules):
             yield path, entry.name in outputs
@@ -123,7 +125,8 @@ def _walk(
 
 def _copy(root: Path, paths: Sequence[PurePosixPath], target: Path) -> None:
     """Copy files, links and directories. What is unreadable stays so, for the builder to report."""
-    root, directories = root.resolve(), []
+    root = root.resolve()
+    directories = []
     for path in paths:
         source = root / path
         if source.is_symlink() and not path.name.endswith(IGNORE_FILE):

@@ -95,7 +95,8 @@ def extend_copied_bundles(helper: HelperContainer, roots: list[str], certificate
 
 class _ChunkReader(io.RawIOBase):
     def __init__(self, chunks: Iterable[bytes]) -> None:
-        self._chunks, self._current = filter(None, chunks), io.BytesIO()
+        self._chunks = filter(None, chunks)
+        self._current = io.BytesIO()
 
     def read(self, size: int = -1) -> bytes:
         if data := self._current.read(size):
@@ -107,7 +108,7 @@ class _ChunkReader(io.RawIOBase):
 def _scan_container(api: Any, container: str) -> list[CaBundle]:
     try:
         with tarfile.open(fileobj=_ChunkReader(api.export(container)), mode="r|") as archive:
-            return [*find_bundles(archive)]
+            return list(find_bundles(archive))
     except tarfile.TarError as error:
         raise OSError(error) from None
 
@@ -116,7 +117,8 @@ def _pack(bundles: Iterable[CaBundle], certificate: bytes) -> bytes:
     output = io.BytesIO()
     with tarfile.open(fileobj=output, mode="w") as archive:
         for bundle in bundles:
-            entry, content = copy.copy(bundle.entry), bundle.content + b"\n" + certificate
+            entry = copy.copy(bundle.entry)
+            content = bundle.content + b"\n" + certificate
             entry.type, entry.linkname, entry.size = tarfile.REGTYPE, "", len(content)
             entry.pax_headers = {}
             archive.addfile(entry, io.BytesIO(content))

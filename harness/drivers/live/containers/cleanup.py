@@ -59,7 +59,8 @@ class ProjectReaper:
     def __init__(self, address: EngineAddress, directory: Path) -> None:
         """Start the process for the project that is named like its `directory`."""
         read_fd, self.pipe = os.pipe()
-        self._lock, self._is_closed = threading.Lock(), False
+        self._lock = threading.Lock()
+        self._is_closed = False
         self._process = subprocess.Popen(
             make_command(address, directory),
             stdin=read_fd,

@@ -65,7 +65,8 @@ class ContainerCluster(ExternalCluster):
 
     hosts: ContainerHosts
     network: ContainerNetwork
-    _disks_class, _startup_class = ContainerDisks, ContainerStartup
+    _disks_class = ContainerDisks
+    _startup_class = ContainerStartup
 
     async def open(self) -> None:
         """Create the project's containers, and start them."""
@@ -191,7 +192,8 @@ class ContainerCluster(ExternalCluster):
 
     async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         """Fill a node's volumes, or free them. The evidence is what the node logged meanwhile."""
-        member, project = self._nodes[action.node], self.hosts.project
+        member = self._nodes[action.node]
+        project = self.hosts.project
         is_heal = isinstance(action, HealDisk) and action.fault == DISK_FULL
         if not (self.hosts.fills_disks and (is_heal or isinstance(action, FillDisk))):
             return ActionResult(
@@ -224,7 +226,7 @@ class ContainerCluster(ExternalCluster):
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return the usual notes, and those about blocked calls and ignored variables."""
-        notes = [*await super().collect_notes()]
+        notes = list(await super().collect_notes())
         hints = await self._outside.describe_calls()
         notes += [RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints]
         if names := self.hosts.model.ignored_variables:

@@ -29,7 +29,8 @@ T = TypeVar("T")
 
 PROJECT_LABEL = "weaklink.project"  # Everything that a project creates has its name in this label.
 NODE_LABEL = "weaklink.node"  # On the containers of nodes and jobs, but not on helpers.
-DIRECTORY_LABEL, CREATED_LABEL = "weaklink.directory", "weaklink.created"
+DIRECTORY_LABEL = "weaklink.directory"
+CREATED_LABEL = "weaklink.created"
 API_TIMEOUT_S = 180
 MAX_CONNECTIONS = 256
 STANDARD_OUTPUT = 1
@@ -96,7 +97,8 @@ async def attach_container(
     if (url := address.open_url()).startswith(UNIX_SCHEME):
         reader, writer = await asyncio.open_unix_connection(url.removeprefix(UNIX_SCHEME))
     else:
-        parts, tls = urlsplit(url), _create_tls_context(address) if address.tls_directory else None
+        parts = urlsplit(url)
+        tls = _create_tls_context(address) if address.tls_directory else None
         reader, writer = await asyncio.open_connection(parts.hostname, parts.port, ssl=tls)
     target = f"/containers/{container}/attach?stream=1&stdout=1&stderr=1&stdin={has_input:d}"
     headers = "Host: docker\r\nContent-Length: 0\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
@@ -116,7 +118,8 @@ async def attach_container(
 def _create_tls_context(address: EngineAddress) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=address.find_tls_file("ca"))
     if not address.verifies_tls:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     if certificate := address.find_tls_file("cert"):
         context.load_cert_chain(certificate, address.find_tls_file("key"))
     return context

@@ -28,7 +28,8 @@ CONSENT_VARIABLE = "WEAKLINK_REMOTE_ENGINE"
 START_HINT = (
     "start Docker, or Podman's API with `systemctl --user start podman.socket`, or set DOCKER_HOST"
 )
-_PLAIN_PORT, _TLS_PORT = 2375, 2376
+_PLAIN_PORT = 2375
+_TLS_PORT = 2376
 
 
 class EngineAddress(Struct, frozen=True):
@@ -133,7 +134,8 @@ def _is_on_this_machine(url: str) -> bool:
 def _read_variables(config: Path) -> EngineAddress | None:
     if not (url := os.environ.get("DOCKER_HOST")):
         return None
-    url, verifies = url if "://" in url else f"tcp://{url}", os.environ.get("DOCKER_TLS_VERIFY")
+    url = url if "://" in url else f"tcp://{url}"
+    verifies = os.environ.get("DOCKER_TLS_VERIFY")
     if not (url.startswith("tcp:") and (verifies or os.environ.get("DOCKER_TLS"))):
         return EngineAddress(url)
     directory = os.path.abspath(os.environ.get("DOCKER_CERT_PATH") or config)
@@ -153,7 +155,8 @@ def _read_context(config: Path) -> EngineAddress | None:
     except (OSError, ValueError, KeyError):
         message = f"cannot read the Docker context {name!r}: see `docker context ls`"
         raise make_unavailable_error(message) from None
-    tls, skips_check = config / "contexts/tls" / key / "docker", endpoint.get("SkipTLSVerify")
+    tls = config / "contexts/tls" / key / "docker"
+    skips_check = endpoint.get("SkipTLSVerify")
     has_tls = url.startswith("tcp:") and (tls.is_dir() or skips_check)
     return EngineAddress(url, str(tls), not skips_check) if has_tls else EngineAddress(url)
 
@@ -183,7 +186,8 @@ def _find_default_socket() -> EngineAddress:
 @cache
 def _forward_socket(url: str) -> tuple[str, subprocess.Popen[bytes]]:
     """Return a local URL for an engine's socket, and an ssh that runs until this process exits."""
-    parts, directory = urlsplit(url), tempfile.mkdtemp(prefix="weaklink-")
+    parts = urlsplit(url)
+    directory = tempfile.mkdtemp(prefix="weaklink-")
     forwarding = f"{directory}/api:{parts.path.rstrip('/') or DEFAULT_SOCKET}"
     options = ("-oBatchMode=yes", "-oExitOnForwardFailure=yes", "-oConnectTimeout=30", "-Snone")
     command = ["ssh", *options, "-TL", forwarding, "--", f"ssh://{parts.netloc}", "echo ready; cat"]

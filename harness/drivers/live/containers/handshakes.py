@@ -40,7 +40,8 @@ async def identify_protocol(address: SocketAddress) -> str:
                 return protocol
     if status in (0, 400):  # An HTTPS server may reject plain text with this status.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         if _parse_status(await _exchange(address, _HTTP_REQUEST, TIMEOUT_S, context)):
             return "https"
     return "http" if status else ""

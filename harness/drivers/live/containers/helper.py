@@ -54,7 +54,10 @@ class HelperFactory:
         directory: Path,
         workspace: dict[str, Any] | None = None,
     ) -> None:
-        self._api, self._address, self.image, self._directory = api, address, image, directory
+        self._api = api
+        self._address = address
+        self.image = image
+        self._directory = directory
         self._workspace = workspace or make_bind(str(directory), read_only=False)
         self._helpers: list[HelperContainer] = []
         started = Future[asyncio.AbstractEventLoop]()
@@ -64,7 +67,8 @@ class HelperFactory:
                 loop.call_soon(started.set_result, loop)
                 loop.run_forever()
 
-        self._thread, self._loop = start_thread(serve_tunnels), started.result()
+        self._thread = start_thread(serve_tunnels)
+        self._loop = started.result()
 
     def start(
         self, name: str, mounts: Sequence[dict[str, Any]] = (), **settings: Any
@@ -129,9 +133,9 @@ class HelperFactory:
             **settings,
             **dict.fromkeys(("OpenStdin", "StdinOnce", "AttachStdin"), True),
             "Image": self.image.name,
-            "Entrypoint": [*self.image.python],
+            "Entrypoint": list(self.image.python),
             "Cmd": ["-P", "-m", helper_server.__name__],
-            "Env": [*self.image.environment],
+            "Env": list(self.image.environment),
             "Labels": make_labels(self._directory),
             "HostConfig": host_config,
         }
@@ -155,8 +159,11 @@ class HelperContainer:
         connection: HelperConnection,
         sockets: PassedSockets | TunneledSockets,
     ) -> None:
-        self._name, self.id, self.address = name, container, ""
-        self.connection, self.sockets = connection, sockets
+        self._name = name
+        self.id = container
+        self.address = ""
+        self.connection = connection
+        self.sockets = sockets
 
     def call(self, function: Callable[..., Any], *args: Any) -> Any:
         """Call a function of helper_main.py in the helper, or raise InfrastructureError."""

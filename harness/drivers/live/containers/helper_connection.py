@@ -43,9 +43,11 @@ class HelperConnection:
     """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._loop, self._writer = asyncio.get_running_loop(), writer
+        self._loop = asyncio.get_running_loop()
+        self._writer = writer
         self._replies: dict[int, asyncio.Future[HelperReply]] = {}
-        self.tunnel, self.ids = HelperTunnel(self._write, self._handle), count(1)
+        self.tunnel = HelperTunnel(self._write, self._handle)
+        self.ids = count(1)
         self.loss = ""
         self.on_loss: Callable[[], object] = lambda: None
         self.on_accept: Callable[[AcceptedConnection], None] = lambda _: None

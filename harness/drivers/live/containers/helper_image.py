@@ -59,8 +59,9 @@ def _locate_package(name: str) -> Path:
 
 def describe_empty_image(directory: Path) -> HelperImage:
     """Return the image with this machine's programs, for the project with this directory."""
-    python, prefix = os.path.realpath(sys.executable), os.path.realpath(sys.base_prefix)
-    packages = [*map(_locate_package, ("weaklink", "msgspec", "weaklink.harness"))]
+    python = os.path.realpath(sys.executable)
+    prefix = os.path.realpath(sys.base_prefix)
+    packages = list(map(_locate_package, ("weaklink", "msgspec", "weaklink.harness")))
     paths = {*filter(os.path.exists, SYSTEM_PATHS), prefix, python, *map(str, packages)}
     environment = (
         "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -68,7 +69,7 @@ def describe_empty_image(directory: Path) -> HelperImage:
         f"LD_LIBRARY_PATH={prefix}/lib",
     )
     name = f"localhost/{directory.name}-helper"
-    return HelperImage(name, (python, "-S"), environment, (*drop_nested_paths(paths),))
+    return HelperImage(name, (python, "-S"), environment, tuple(drop_nested_paths(paths)))
 
 
 def import_empty_image(api: Any, directory: Path) -> HelperImage:
@@ -97,7 +98,8 @@ def ensure_built_image(api: Any, context: Path, build: ImageBuilder) -> HelperIm
     """
     from docker.errors import NotFound
 
-    files, base = read_build_context(), os.environ.get(BASE_IMAGE_VARIABLE, "")
+    files = read_build_context()
+    base = os.environ.get(BASE_IMAGE_VARIABLE, "")
     digest = hashlib.sha256(b"\0".join([base.encode(), *files.values()])).hexdigest()
     image = HelperImage(f"weaklink-helper:{digest[:16]}")
     with engine_errors("look for the helper image"):

@@ -83,10 +83,11 @@ def list_ipv4_sysctls() -> list[str]:
 
 def list_sockets() -> dict[str, Any]:
     """Return the TCP listeners of this network as `[address, port]`, and whether any connection."""
-    listeners, has_connection = [], False
+    listeners = []
+    has_connection = False
     for name, family in (("tcp", socket.AF_INET), ("tcp6", socket.AF_INET6)):
         with suppress(FileNotFoundError), open(f"/proc/net/{name}") as table:
-            for _, local, _, state, *_ in map(str.split, [*table][1:]):
+            for _, local, _, state, *_ in map(str.split, list(table)[1:]):
                 has_connection |= state != TCP_LISTEN
                 if state == TCP_LISTEN:
                     host, _, port = local.partition(":")
@@ -384,7 +385,8 @@ class NameServer:
     """
 
     MAX_NAMES = 200
-    TYPE_A, TYPE_AAAA = b"\0\x01", b"\0\x1c"
+    TYPE_A = b"\0\x01"
+    TYPE_AAAA = b"\0\x1c"
     current: NameServer
 
     def __init__(self, own_names: Sequence[str], domains: Sequence[str]) -> None:
@@ -412,7 +414,7 @@ class NameServer:
         if kind != self.TYPE_AAAA:  # It accompanies an A query, or an entry of /etc/hosts.
             self.counts[name] = self.counts.get(name, 0) + 1
         if kind == self.TYPE_A:
-            address = f"198.18.0.{[*self.counts].index(name) + 1}"  # Reserved by RFC 2544.
+            address = f"198.18.0.{list(self.counts).index(name) + 1}"  # Reserved by RFC 2544.
             self.names[address] = name
             # The question's name, type A, class IN, a lifetime of 0, and four bytes.
             record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
@@ -434,7 +436,8 @@ class NameServer:
 
 def _parse_question(message: bytes) -> tuple[str, bytes, int]:
     """Return the name and the type in a DNS message, and the offset of the name's last byte."""
-    labels, end = [], 12
+    labels = []
+    end = 12
     while end < len(message) and (size := message[end]):
         labels.append(message[end + 1 : end + 1 + size].decode(errors="replace"))
         end += 1 + size

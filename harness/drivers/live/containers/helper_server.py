@@ -118,7 +118,8 @@ class HelperServer:
 
 async def serve() -> None:
     """Serve the controller until the end of the standard input, and then exit at once."""
-    loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(WINDOW_BYTES)
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(WINDOW_BYTES)
     loop.set_default_executor(ThreadPoolExecutor(MAX_PARALLEL_CALLS))
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     output, _ = await loop.connect_write_pipe(asyncio.Protocol, sys.stdout)

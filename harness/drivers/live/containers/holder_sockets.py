@@ -160,7 +160,9 @@ class _TunneledListener(socket.socket):
         address: SocketAddress,
         listeners: dict[int, SocketAddress],
     ) -> None:
-        self._connection, self._id, self._listeners = connection, next(connection.ids), listeners
+        self._connection = connection
+        self._id = next(connection.ids)
+        self._listeners = listeners
         self._address = tuple(connection.call(HelperServer.bind, self._id, address))
         super().__init__()
         self.setblocking(False)

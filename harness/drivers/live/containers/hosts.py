@@ -48,7 +48,8 @@ class ContainerHost(LocalCallMixin):
     def __init__(self, node: NodeId, directory: Path) -> None:
         self.name = f"container {node}"
         self.address = self.controller_address = ""
-        self._node, self._directory = node, directory
+        self._node = node
+        self._directory = directory
         self._processes: list[HolderProcess] = []
         self._cleanup_commands: list[Sequence[str]] = []
 
@@ -130,7 +131,9 @@ class ContainerHosts:
     def __init__(
         self, model: ContainerProject, directory: Path, reaper: RunReaper, *, fills_disks: bool
     ) -> None:
-        self.model, self._directory, self.fills_disks = model, directory, fills_disks
+        self.model = model
+        self._directory = directory
+        self.fills_disks = fills_disks
         self.token = reaper.token
         self.controller_host: Host = LocalHost(directory, reaper)
         self.containers = {it: ContainerHost(it, directory) for it in (*model.identities, CLIENTS)}
@@ -178,7 +181,8 @@ class ContainerHosts:
     async def close(self, *, keep_project: bool = True) -> None:
         """Remove the containers. Keep the project for the next run, if it is in a known state."""
         await self.controller_host.close()
-        project, self._project = self._project, None
+        project = self._project
+        self._project = None
         if project is None:
             return
         if self._is_open and keep_project:

@@ -88,7 +88,8 @@ def select_dead_projects(resources: Resources, now: float) -> list[DeadProject]:
 
 def remove_dead_project(project: DeadProject) -> None:
     """Remove a project, and its directory if it is this user's. Raises InfrastructureError."""
-    path, is_ours = Path(project.directory), False
+    path = Path(project.directory)
+    is_ours = False
     with suppress(OSError):
         is_ours = path.resolve() == path and path.stat().st_uid == os.getuid()
     directory = path if is_ours and path.name == project.name else None

@@ -81,7 +81,8 @@ class ContainerRelays(RelayGroup):
         return next(filter(None, found), peer)
 
     def _drop_incoming_packets(self, writer: asyncio.StreamWriter) -> None:
-        peer, hosts = writer.get_extra_info("peername"), self._hosts.containers.values()
+        peer = writer.get_extra_info("peername")
+        hosts = self._hosts.containers.values()
         if not any(it.holder.sockets.set_remote_option(peer, *DROP_PACKETS_OPTION) for it in hosts):
             super()._drop_incoming_packets(writer)
 
@@ -100,7 +101,7 @@ class _HolderUnixTable:
         self._holder = host.holder
 
     async def wait_for_peers(self, known: Collection[str]) -> list[str]:
-        return [*await self._holder.call_async(HelperServer.wait_for_unix_peers, known)]
+        return list(await self._holder.call_async(HelperServer.wait_for_unix_peers, known))
 
     def close(self) -> None:
         """Do nothing, because the holder closes the table after each call."""
@@ -219,7 +220,7 @@ class ContainerNetwork(ExternalNetwork):
                 watcher, ports = self._watchers.get(node), await self.list_open_ports(node)
                 if watcher and watcher is self._watchers.get(node):  # It was not killed meanwhile.
                     self._update_relays(node, ports)
-            for source, redirects in [*self._pending_redirects.items()]:
+            for source, redirects in list(self._pending_redirects.items()):
                 script = nft_rules.format_redirects(redirects)
                 await run_nft(self._hosts.containers[source], loopback_nat.UPDATE_COMMAND, script)
                 del self._pending_redirects[source]
@@ -281,7 +282,8 @@ class ContainerNetwork(ExternalNetwork):
             self._watchers[node] = asyncio.gather(*map(partial(self._watch_port, node), ports))
 
     async def _watch_port(self, node: NodeId, port: int) -> None:
-        host, (interval_s, max_interval_s) = self._hosts.containers[node], PROBE_INTERVAL_RANGE_S
+        host = self._hosts.containers[node]
+        (interval_s, max_interval_s) = PROBE_INTERVAL_RANGE_S
         while True:
             with suppress(OSError), await connect_from(host, (host.address, port)):
                 break
@@ -308,10 +310,8 @@ class ContainerNetwork(ExternalNetwork):
 
     async def describe_wrong_port(self, member: ClusterMember) -> str:
         """Return why a node's client port cannot be reached, or "" if it can."""
-        host, port = (
-            self._hosts.containers[member.name],
-            self._hosts.model.ports[member.name]["client"],
-        )
+        host = self._hosts.containers[member.name]
+        port = self._hosts.model.ports[member.name]["client"]
         with suppress(OSError), await connect_from(host, (host.address, port)):
             return ""
         sockets = await run_in_thread(host.holder.call, helper_main.list_sockets)
@@ -341,5 +341,6 @@ class ContainerNetwork(ExternalNetwork):
 
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
         """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
-        hosts, peer = self._hosts.containers.items(), self._link_relays.find_real_peer(peer)
+        hosts = self._hosts.containers.items()
+        peer = self._link_relays.find_real_peer(peer)
         return next((name for name, host in hosts if host.address == peer[0]), None)

@@ -62,7 +62,8 @@ class OutsideCallMonitor:
         await asyncio.gather(*map(self._watch, self._hosts.containers))
 
     async def _watch(self, node: NodeId) -> None:
-        host, model = self._hosts.containers[node], self._hosts.model
+        host = self._hosts.containers[node]
+        model = self._hosts.model
         script = f"table ip {TABLE} {{ }}\ndelete table ip {TABLE}\n"
         is_watched = not model.has_external_network and (
             node == CLIENTS or node in model.containers
@@ -78,7 +79,8 @@ class OutsideCallMonitor:
 
     def _format_table(self, resolver: str, port: int) -> Iterator[str]:
         """Yield the lines of a table whose chains precede all other address translation."""
-        hosts, model = self._hosts.containers, self._hosts.model
+        hosts = self._hosts.containers
+        model = self._hosts.model
         yield f"table ip {TABLE} {{"
         yield "set attempts { type ipv4_addr . inet_service; flags dynamic; size 4096; }"
         yield "chain lookups { type nat hook output priority -110;"

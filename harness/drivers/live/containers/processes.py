@@ -45,14 +45,18 @@ class ContainerProcess:
     pid = 0  # The engine's processes may not be visible to the controller.
 
     def __init__(self, project: EngineProject, node: NodeId) -> None:
-        self._project, self._api, self._node = project, project.api, node
-        self._id, self._has_terminal = project.containers[node], project.has_terminal(node)
+        self._project = project
+        self._api = project.api
+        self._node = node
+        self._id = project.containers[node]
+        self._has_terminal = project.has_terminal(node)
         self.exited = asyncio.Event()
         self._exit_code = -signal.SIGKILL.value
         self._is_frozen = False
         self._health_check: Future[str] | None = None
         self._health_problem = "its health check has not finished"
-        self._health_interval_s, self._health_started = HEALTH_INTERVAL_RANGE_S[0], 0.0
+        self._health_interval_s = HEALTH_INTERVAL_RANGE_S[0]
+        self._health_started = 0.0
 
     async def start(self, log_path: str) -> None:
         """Start the container and append its output to a file, or raise InfrastructureError."""
@@ -176,7 +180,8 @@ class ContainerProcess:
         command, timeout_s = self._project.get_health_check(self._node)
         if not command or not self._health_problem:
             return ""
-        check, elapsed_s = self._health_check, time.monotonic() - self._health_started
+        check = self._health_check
+        elapsed_s = time.monotonic() - self._health_started
         is_running = check is not None and not check.done()
         is_due = elapsed_s > (timeout_s if is_running else self._health_interval_s)
         if check and not is_running:
@@ -205,7 +210,8 @@ class HolderProcess:
 
     def __init__(self, pipe: ControlPipe) -> None:
         self.channel = ControlChannel(pipe.message_type, pipe.on_message, lambda: None)
-        self.exited, self._exit_code = asyncio.Event(), -signal.SIGKILL.value
+        self.exited = asyncio.Event()
+        self._exit_code = -signal.SIGKILL.value
 
     async def start(self, holder: HelperContainer, argv: Sequence[str], spec: ProcessSpec) -> None:
         """Start the process, or raise InfrastructureError. Its log is written when it exits."""

@@ -166,7 +166,9 @@ class EngineProject:
 
     def __init__(self, address: EngineAddress, model: ContainerProject) -> None:
         """Connect to the engine at `address`, or raise InfrastructureError."""
-        self.api, self.address, self._model = connect(address), address, model
+        self.api = connect(address)
+        self.address = address
+        self._model = model
         self._compose = find_compose()
         self._shared_parts = _describe_shared_parts(address, model)
         self.name = f"weaklink-{secrets.token_hex(6)}"
@@ -212,7 +214,8 @@ class EngineProject:
             return False
         if any(it.connection.loss for it in (self.workspace.helper, *self.holders.values())):
             return False
-        self._model, self._is_idle = model, False
+        self._model = model
+        self._is_idle = False
         return True
 
     def _remove(self) -> None:
@@ -450,7 +453,8 @@ class EngineProject:
             {**mount, "source": f"{self.name}_{mount['source']}"}
             for mount in (*spec.volumes, *declared)
         )
-        check, health = spec.health_check, image.get("Healthcheck") or {}
+        check = spec.health_check
+        health = image.get("Healthcheck") or {}
         if check is None:
             check = parse_health_check(health.get("Test"))
         timeout_s = spec.health_timeout_s or health.get("Timeout", 0) / SECOND
@@ -461,7 +465,8 @@ class EngineProject:
         image = (it.partition("=") for it in self._inspect_image(spec).get("Env") or ())
         variables = {k: v.replace("$", "$$") for k, _, v in image if k == "JAVA_TOOL_OPTIONS"}
         variables |= spec.config.get("environment") or {}
-        source, target = str(self.directory / TRUST_DIRECTORY), CONTAINER_TRUST_DIRECTORY
+        source = str(self.directory / TRUST_DIRECTORY)
+        target = CONTAINER_TRUST_DIRECTORY
         mount = {"type": "bind", "source": source, "target": target, "read_only": True}
         additions = {
             "environment": add_trust_variables(variables, target),
@@ -548,7 +553,7 @@ class EngineProject:
         results = results.resolve()
         if is_results_directory(results.parent):  # Those of all plans.
             results = results.parent
-        excluded = {str(results), str(self.directory)} - {*sources}
+        excluded = {str(results), str(self.directory)} - set(sources)
         self.workspace.update(sources, excluded)
         return excluded
 
@@ -639,13 +644,15 @@ class EngineProject:
         """Remove the containers and volumes of the run, or raise InfrastructureError."""
         if self._checkpoints:
             self._checkpoints.close()
-        remove_containers(self.api, [*self.containers.values()])
+        remove_containers(self.api, list(self.containers.values()))
         if self._storage_helper:
             self.helpers.remove(self._storage_helper)
         with engine_errors("remove a volume"):
             for name in self.list_volumes(self._specs):
                 self.api.remove_volume(name)
-        self.containers, self._specs, self._storage_helper = {}, {}, None
+        self.containers = {}
+        self._specs = {}
+        self._storage_helper = None
         self._checkpoints = None
         self._restored_images = {}
         self._is_idle = True

@@ -35,7 +35,8 @@ class ContainerStartup(StartupSequence):
         """Start everything, and wait until it is ready. Raises InfrastructureError."""
         assert isinstance(self._system, SupportsContainers)
         self._project = self._system.container_project
-        self._nodes, self._job_host = nodes, job_host
+        self._nodes = nodes
+        self._job_host = job_host
         self._started = defaultdict[str, asyncio.Event](asyncio.Event)
         self._ready = defaultdict[str, asyncio.Event](asyncio.Event)
         self._first_attempts: set[str] = set()  # What is starting, and has not exited yet.
@@ -115,7 +116,8 @@ class ContainerStartup(StartupSequence):
     async def _retry_exits(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
         """Start a node or a job. Like Compose, restart it if it exits and its policy says so."""
         settings = self._system.service_of(name).node_settings
-        deadline, unexplained_exits = time.monotonic() + settings.startup_timeout_s, 0
+        deadline = time.monotonic() + settings.startup_timeout_s
+        unexplained_exits = 0
         limits = self._project.restart_limits.get(name, RestartLimits())
         for restarts in count():
             try:

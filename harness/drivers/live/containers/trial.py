@@ -81,7 +81,7 @@ class TrialStartup(ContainerStartup):
         return None
 
     async def _watch(self, node: NodeId, process: ContainerProcess) -> None:
-        declared = {*self._project.ports[node].values()}
+        declared = set(self._project.ports[node].values())
         since, cpu_time_s = time.monotonic(), await run_in_thread(process.read_cpu_time_s)
         while not process.exited.is_set():
             await asyncio.sleep(POLL_INTERVAL_S)

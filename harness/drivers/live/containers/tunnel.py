@@ -98,7 +98,8 @@ class WindowedTunnelEnd(TunnelEnd):
             self.deliver(message.data)
             self._update_window()
             return
-        was_paused, self._sent = self._sent >= WINDOW_BYTES, self._sent - message.size
+        was_paused = self._sent >= WINDOW_BYTES
+        self._sent = self._sent - message.size
         is_due = was_paused and self._sent < WINDOW_BYTES
         if is_due and self._transport and not self._transport.is_closing():
             self._transport.resume_reading()
@@ -144,7 +145,8 @@ class HelperTunnel:
     def __init__(
         self, write: Callable[[bytes], object], on_message: Callable[[ControlMessage], None]
     ) -> None:
-        self._write, self._on_message = write, on_message
+        self._write = write
+        self._on_message = on_message
         self._decode = msgpack.Decoder(TunnelMessage).decode
         self._buffer = bytearray()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -176,5 +178,5 @@ class HelperTunnel:
 
     def reset_connections(self) -> None:
         """Reset all open connections."""
-        for end in [*self.ends.values()]:
+        for end in list(self.ends.values()):
             end.abort()

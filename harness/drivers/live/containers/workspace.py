@@ -51,7 +51,8 @@ class SharedWorkspace:
         self, api: Any, address: EngineAddress, directory: Path, sources: Sequence[str]
     ) -> None:
         """Fail, and leave nothing, unless the engine has the very same `sources` and programs."""
-        image, self.path = helper_image.import_empty_image(api, directory), str(directory)
+        image = helper_image.import_empty_image(api, directory)
+        self.path = str(directory)
         with engine_errors("compare the engine's files"), ExitStack() as on_error:
             on_error.callback(api.remove_image, image.name, force=True)
             self.helpers = HelperFactory(api, address, image, directory)
@@ -62,7 +63,7 @@ class SharedWorkspace:
             on_error.callback(self.helpers.remove, self.helper)
             paths |= {it: it for it in image.mounted_paths}
             identify = helper_main.identify_files
-            if self.helper.call(identify, [*paths]) != identify([*paths.values()]):
+            if self.helper.call(identify, list(paths)) != identify(list(paths.values())):
                 raise OSError("it has other files at the same paths")
             on_error.pop_all()
 
@@ -128,12 +129,14 @@ class FileUploader:
     """Keeps a copy of some of this machine's files below `prefix` in a helper."""
 
     def __init__(self, connection: HelperConnection, prefix: str) -> None:
-        self._connection, self._prefix = connection, prefix
+        self._connection = connection
+        self._prefix = prefix
         self._uploaded: dict[str, tuple[int, ...]] = {}
 
     def upload(self, roots: Sequence[str], excluded: Collection[str]) -> None:
         """Make the copy equal to `roots` without `excluded`, with owners. Raises OSError."""
-        old, new = self._uploaded, dict(_list_versions(roots, excluded))
+        old = self._uploaded
+        new = dict(_list_versions(roots, excluded))
         if old == new:
             return
         stale = [

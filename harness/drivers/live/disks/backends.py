@@ -94,7 +94,8 @@ class ExternalDisks:
         """
         if not self.backend or member.name in self._fuse_processes:
             return ()
-        call, directory = member.host.call, member.directory
+        call = member.host.call
+        directory = member.directory
         module = BACKEND_MODULES[self.backend]
         try:
             command = await call(module.prepare_disk, directory)

@@ -46,7 +46,8 @@ def damage_file(
     Raises:
         OSError: If a file cannot be read or written.
     """
-    rng, total = Random(seed), 0
+    rng = Random(seed)
+    total = 0
     with ExitStack() as chosen_file:
         for path, fd in _open_data_files(node_dir, is_fuse):
             if not (fnmatchcase(path, pattern) or fnmatchcase(os.path.basename(path), pattern)):
@@ -61,7 +62,7 @@ def damage_file(
             return {}
         path, fd, weight = chosen
         ranks = rng.sample(range(weight), 1 if truncate else min(bits, weight))
-        evidence = _apply_damage(fd, [*_locate_nonzero_bytes(fd, ranks)], truncate, rng)
+        evidence = _apply_damage(fd, list(_locate_nonzero_bytes(fd, ranks)), truncate, rng)
         return {"file": os.fsencode(path).decode(errors="backslashreplace"), **evidence}
 
 
@@ -69,7 +70,8 @@ def _apply_damage(fd: int, offsets: Sequence[int], truncate: bool, rng: Random) 
     def read_excerpt() -> bytes:
         return b"".join(os.pread(fd, EXCERPT_BYTES if truncate else 1, at) for at in offsets)
 
-    size, before = os.fstat(fd).st_size, read_excerpt()
+    size = os.fstat(fd).st_size
+    before = read_excerpt()
     if truncate:
         os.ftruncate(fd, offsets[0])
     else:
@@ -91,7 +93,7 @@ def _locate_nonzero_bytes(fd: int, ranks: Sequence[int]) -> Iterator[int]:
     seen = 0
     for start, chunk, nonzero in _read_data_chunks(fd):
         if wanted := sorted(rank - seen for rank in ranks if 0 <= rank - seen < nonzero):
-            offsets = [*compress(count(start), chunk)]
+            offsets = list(compress(count(start), chunk))
             yield from (offsets[rank] for rank in wanted)
         seen += nonzero
 

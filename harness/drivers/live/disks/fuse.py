@@ -27,7 +27,8 @@ from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.native_build import ensure_built
 
-C_SOURCE, PKG_CONFIG_PACKAGES = "fuse_fs.c", ("fuse3",)
+C_SOURCE = "fuse_fs.c"
+PKG_CONFIG_PACKAGES = ("fuse3",)
 TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # Removed after the run.
 
 
@@ -104,7 +105,8 @@ def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -
         raise InfrastructureError(
             f"{node_dir}: the data directory is still mounted", code=ErrorCode.MOUNT_BUSY
         )
-    current_dir, synced_dir = Path(node_dir) / WORK_DIR, Path(node_dir) / SYNCED_DIR
+    current_dir = Path(node_dir) / WORK_DIR
+    synced_dir = Path(node_dir) / SYNCED_DIR
     lost = apply_power_loss(current_dir, synced_dir, torn, fraction)
     shutil.rmtree(current_dir)
     shutil.copytree(synced_dir, current_dir, symlinks=True)

@@ -40,7 +40,8 @@ def apply_power_loss(
         if _have_same_contents(synced_path, current_path):
             synced_files += synced_path.stat().st_size > 0
             continue
-        surviving, current = synced_path.read_bytes(), current_path.read_bytes()
+        surviving = synced_path.read_bytes()
+        current = current_path.read_bytes()
         length = max(len(current), len(surviving))
         # The files differ only in trailing zeros, such as preallocated space.
         if current.ljust(length, b"\0") == surviving.ljust(length, b"\0"):
@@ -51,7 +52,8 @@ def apply_power_loss(
             and (partial := _tear_contents(current, surviving, fraction))
         ):
             synced_path.write_bytes(partial)
-            surviving, torn_files = partial, torn_files + 1
+            surviving = partial
+            torn_files = torn_files + 1
         lost_files += 1
         lost_bytes += max(0, len(current) - len(surviving))
     extra = {"torn": torn_files, "synced": synced_files}

@@ -35,7 +35,9 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
 from weaklink.harness.drivers.live.hosts import libc
 
-DATA_DIR, SYNCED_DIR, SURVIVING_DIR = "data", "synced", "left"
+DATA_DIR = "data"
+SYNCED_DIR = "synced"
+SURVIVING_DIR = "left"
 TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # Removed after the run.
 WRITE_THROUGH_SUFFIX = ".through"  # Marks the inode of a file that was opened with O_DSYNC.
 
@@ -51,17 +53,22 @@ SYSCALLS_BY_ARCH = {
     "x86_64": (0xC000003E, 317, (74, 75), (26, 162, 306), (257, 2), (425, 437)),
     "aarch64": (0xC00000B7, 277, (82, 83), (227, 81, 267), (56,), (425, 437)),
 }
-SECCOMP_RET_ALLOW, SECCOMP_RET_USER_NOTIF, SECCOMP_RET_ENOSYS = (
-    0x7FFF0000,
-    0x7FC00000,
-    0x00050000 | errno.ENOSYS,
-)
+SECCOMP_RET_ALLOW = 0x7FFF0000
+SECCOMP_RET_USER_NOTIF = 0x7FC00000
+SECCOMP_RET_ENOSYS = 0x00050000 | errno.ENOSYS
 # Classic BPF opcodes.
-BPF_LOAD, BPF_JEQ, BPF_JSET, BPF_RET = (0x20, 0x15, 0x45, 0x06)
-PR_SET_NO_NEW_PRIVS, PR_SET_PTRACER = 38, 0x59616D61
+BPF_LOAD = 0x20
+BPF_JEQ = 0x15
+BPF_JSET = 0x45
+BPF_RET = 0x06
+PR_SET_NO_NEW_PRIVS = 38
+PR_SET_PTRACER = 0x59616D61
 # With WAIT_KILLABLE_RECV, only a fatal signal interrupts a call that the tracker has received.
-FLAG_NEW_LISTENER, FLAG_WAIT_KILLABLE_RECV = (1 << 3, 1 << 5)
-NOTIF_RECV, NOTIF_SEND, NOTIF_ADDFD = 0xC0502100, 0xC0182101, 0x40182103
+FLAG_NEW_LISTENER = 1 << 3
+FLAG_WAIT_KILLABLE_RECV = 1 << 5
+NOTIF_RECV = 0xC0502100
+NOTIF_SEND = 0xC0182101
+NOTIF_ADDFD = 0x40182103
 AT_FDCWD = 0xFFFFFF9C  # -100 as an unsigned 32-bit integer.
 COPY_CHUNK_BYTES = 1 << 20
 
@@ -131,11 +138,9 @@ class SyncTracker:
         `notify_fd` is the seccomp descriptor that reports the node's system calls. On first use,
         all existing files count as synced. Saved copies of deleted files are discarded.
         """
-        self._data_dir, self._synced_dir, self._notify_fd = (
-            node_dir / DATA_DIR,
-            node_dir / SYNCED_DIR,
-            notify_fd,
-        )
+        self._data_dir = node_dir / DATA_DIR
+        self._synced_dir = node_dir / SYNCED_DIR
+        self._notify_fd = notify_fd
         _, _, self._file_sync_calls, self._global_sync_calls, *_ = SYSCALLS_BY_ARCH[
             platform.machine()
         ]
@@ -188,7 +193,10 @@ class SyncTracker:
 
         `args` are the raw arguments of the call, which the thread `tid` made.
         """
-        dir_fd, path_pointer, flags, mode = args[0] & 0xFFFFFFFF, args[1], args[2], args[3]
+        dir_fd = args[0] & 0xFFFFFFFF
+        path_pointer = args[1]
+        flags = args[2]
+        mode = args[3]
         with open(f"/proc/{tid}/mem", "rb", buffering=0) as memory:
             path = os.fsdecode(os.pread(memory.fileno(), 4096, path_pointer).partition(b"\0")[0])
         base = "cwd" if dir_fd == AT_FDCWD else f"fd/{dir_fd}"
@@ -252,7 +260,8 @@ class SyncTracker:
 
 def _copy_sparse(source_fd: int, target_fd: int) -> None:
     """Copy a file, skipping its holes, since databases preallocate large logs."""
-    offset, size = 0, os.fstat(source_fd).st_size
+    offset = 0
+    size = os.fstat(source_fd).st_size
     os.truncate(target_fd, size)
     while offset < size:
         try:

@@ -266,7 +266,8 @@ class WalWriter:
 
     def _submit_batch(self) -> None:
         """Hand the queued records, and any finished snapshot, to the thread that writes the log."""
-        self._is_flush_scheduled, self._is_writing = False, True
+        self._is_flush_scheduled = False
+        self._is_writing = True
         if self._staged is not None:
             assert self._since_compaction is not None
             batch = WalWriteBatch(self._since_compaction, self.last_sequence, staged=self._staged)
@@ -274,7 +275,8 @@ class WalWriter:
         else:
             batch = WalWriteBatch(self._pending, self.last_sequence, self._pending_replaces_log)
         self._batches.put(batch)
-        self._pending, self._pending_replaces_log = [], False
+        self._pending = []
+        self._pending_replaces_log = False
 
     def _run_writer_thread(self) -> None:
         """Write and sync each batch of records, and then notify the event loop. Never returns."""
@@ -340,7 +342,8 @@ def parse_records(data: bytes) -> list[bytes]:
     Raises:
         WalCorruptionError: If a damaged record is followed by others.
     """
-    bodies, start = [], 0
+    bodies = []
+    start = 0
     while start < len(data):
         body, end = _read_record(data, start)
         if body is None:
@@ -414,7 +417,8 @@ class WalFaultInjector:
     def record_synced(self, fd: int) -> None:
         """Mark the log's current size as synced, so a simulated power failure keeps that much."""
         status = os.fstat(fd)
-        self._slots[INODE_SLOT], self._slots[SYNCED_SIZE_SLOT] = status.st_ino, status.st_size
+        self._slots[INODE_SLOT] = status.st_ino
+        self._slots[SYNCED_SIZE_SLOT] = status.st_size
 
 
 # The following functions run on the node's host, whether or not the node is up.
@@ -529,7 +533,8 @@ def _find_record_ends(data: bytes) -> list[int]:
         bodies = parse_records(data)
     except WalCorruptionError:
         return []
-    ends, end = [], 0
+    ends = []
+    end = 0
     for body in bodies:
         end += RECORD_HEADER.size + len(body)
         ends.append(end)

@@ -347,7 +347,8 @@ class SshChannelTransport:
 
         Then call `on_close`. This runs in a thread.
         """
-        started, preamble = False, b""
+        started = False
+        preamble = b""
         with suppress(Exception):  # Any error means that the channel is closed.
             while data := self._channel.recv(READ_CHUNK_BYTES):
                 if not started:

@@ -227,7 +227,8 @@ class LocalHost(LocalCallMixin):
         for abort in self._commands.values():
             abort.set()
         await asyncio.gather(*self._commands, return_exceptions=True)
-        handles, self._processes = self._processes, []
+        handles = self._processes
+        self._processes = []
         if handles:
             await asyncio.to_thread(self._reaper.kill, [handle.root for handle in handles])
         for handle in handles:
@@ -383,7 +384,8 @@ class LocalProcess:
     def _on_exit(self) -> None:
         """Set the `exited` event, and stop watching for the process's exit."""
         self.exited.set()
-        watcher, self._exit_watcher = self._exit_watcher, -1
+        watcher = self._exit_watcher
+        self._exit_watcher = -1
         if isinstance(watcher, asyncio.Task):
             watcher.cancel()
         elif watcher >= 0:

@@ -54,7 +54,9 @@ class ProcessTableEntry:
         ps_command: bytes = b"",
         start_time: int = 0,
     ) -> None:
-        self.pid, self.parent, self.session = pid, parent, session
+        self.pid = pid
+        self.parent = parent
+        self.session = session
         self.is_stopped = state in "Tt"
         self.ps_command = ps_command
         self.start_time = start_time
@@ -77,7 +79,8 @@ def stop_trees(roots: Collection[TreeRoot]) -> None:
 
 def resume_trees(roots: Collection[TreeRoot]) -> None:
     """Resume all stopped processes in these trees, or raise TimeoutError."""
-    scanner, deadline = _TreeScanner(roots), time.monotonic() + STOP_TIMEOUT_S
+    scanner = _TreeScanner(roots)
+    deadline = time.monotonic() + STOP_TIMEOUT_S
     while stopped := [process.pid for process in scanner.scan().values() if process.is_stopped]:
         _send_signal(signal.SIGCONT, stopped)
         _wait_or_time_out(deadline)
@@ -99,7 +102,8 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
     Raises:
         TimeoutError: If a process does not end.
     """
-    scanner, deadline = _TreeScanner(roots, excluded_session), time.monotonic() + KILL_TIMEOUT_S
+    scanner = _TreeScanner(roots, excluded_session)
+    deadline = time.monotonic() + KILL_TIMEOUT_S
     with contextlib.suppress(TimeoutError):  # Stop first, or orphaned children might be missed.
         _stop_all(scanner, STOP_BEFORE_KILL_TIMEOUT_S)
     alive = scanner.scan()
@@ -150,7 +154,8 @@ def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
 
     Each root is a `(pid, marker)` pair, where the marker is a unique string.
     """
-    scanner, table = _TreeScanner(roots), _read_process_table()
+    scanner = _TreeScanner(roots)
+    table = _read_process_table()
     return any(entry.session == session and scanner.is_marked(entry) for entry in table.values())
 
 

@@ -83,7 +83,8 @@ class PendingCleanup:
         registers a process to kill, "-" unregisters a process, and "!" registers a command to run.
         Other instructions concern shared memory segments, or cancel a command.
         """
-        kind, argument = line[:1], line[1:]
+        kind = line[:1]
+        argument = line[1:]
         if kind == b"?":
             self.marks.add(argument.decode())
         elif kind == b"+":

@@ -227,7 +227,8 @@ def main() -> None:
     directory = Path(sys.argv[2])
     directory.mkdir(mode=0o700)
     unshare.isolate_ipc(directory)
-    output_fd, stderr_fd = os.dup(1), os.dup(2)
+    output_fd = os.dup(1)
+    stderr_fd = os.dup(2)
     log_fd = os.open(directory / LOG_FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     os.dup2(log_fd, 1)  # Stray output must not corrupt the protocol.
     os.dup2(log_fd, 2)

@@ -63,7 +63,8 @@ class SimulatedHost(LocalCallMixin):
     clock_offset = protected_port = 0
 
     def __init__(self, name: str, directory: Path) -> None:
-        self.name, self._directory = name, directory
+        self.name = name
+        self._directory = directory
         self.address = self.controller_address = "127.0.0.1"
 
     def node_directory(self, node: NodeId) -> str:
@@ -173,7 +174,8 @@ class SimulatedProcessHandle:
     def __init__(self, host: str, pid: int) -> None:
         from weaklink_guest import sockets
 
-        self._host, self.pid = host, pid
+        self._host = host
+        self.pid = pid
         self.exited = asyncio.Event()
         loop = asyncio.get_running_loop()
         notifier = sockets.event_handlers.setdefault("gone", _ExitNotifier())

@@ -157,8 +157,11 @@ class SshHost:
         self.name = str(target)
         self.address = self.controller_address = LOOPBACK
         self.clock_offset = self.protected_port = 0
-        self._target, self._ssh_options, self._on_lost = target, ssh_options, on_lost
-        self._local_directory, self._token = directory, token
+        self._target = target
+        self._ssh_options = ssh_options
+        self._on_lost = on_lost
+        self._local_directory = directory
+        self._token = token
         self._remote_directory = f"/tmp/weaklink-{token[:12]}-{uuid.uuid4().hex[:8]}"
         self.public_address = LOOPBACK
         self.upload_directory = f"{self._remote_directory}/{UPLOAD_DIRECTORY}"

@@ -134,7 +134,8 @@ def _walk_files(directory: Path) -> Iterator[Path]:
 
 def _user_module_files(*modules: str) -> list[tuple[str, Path]]:
     """Return the files of a user's modules and, transitively, of the user modules they import."""
-    visited, sources = {PROJECT_PACKAGE}, []
+    visited = {PROJECT_PACKAGE}
+    sources = []
     pending = [module.partition(".")[0] for module in modules]
     while pending:
         name = pending.pop()
@@ -174,7 +175,7 @@ def _is_user_module(name: str) -> bool:
     locations = [*(spec.submodule_search_locations or ()), spec.origin or ""]
     stdlib = sysconfig.get_path("stdlib")  # `stdlib_module_names` is incomplete.
     return not any(
-        SITE_DIRECTORY_NAMES & {*Path(location).parts} or location.startswith(stdlib)
+        SITE_DIRECTORY_NAMES & set(Path(location).parts) or location.startswith(stdlib)
         for location in locations
     )
 

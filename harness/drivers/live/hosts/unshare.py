@@ -20,13 +20,17 @@ from pathlib import Path
 
 from weaklink.harness.drivers.live.hosts.libc import call_libc
 
-CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWNET = (0x00020000, 0x10000000, 0x40000000)
+CLONE_NEWNS = 0x00020000
+CLONE_NEWUSER = 0x10000000
+CLONE_NEWNET = 0x40000000
 CLONE_NEWIPC = 0x08000000
 MS_REC_SLAVE = 0x00080000 | 0x4000  # MS_SLAVE | MS_REC
 MS_REC_PRIVATE = 0x00040000 | 0x4000  # MS_PRIVATE | MS_REC
 CAP_SYS_ADMIN_MASK = 1 << 21  # Its bit in a capability set.
 CAPABILITY_VERSION_3 = 0x20080522  # The ABI version of capset(2).
-PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, PR_CAP_AMBIENT_CLEAR_ALL = (47, 2, 4)
+PR_CAP_AMBIENT = 47
+PR_CAP_AMBIENT_RAISE = 2
+PR_CAP_AMBIENT_CLEAR_ALL = 4
 CURRENT_NETNS_PATH = "/proc/thread-self/ns/net"
 
 
@@ -64,7 +68,8 @@ def enter_user_namespace() -> None:
 
 def _unshare_user_namespace() -> None:
     """Move this process into new user and mount namespaces, keeping its user and group IDs."""
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     call_libc("unshare", CLONE_NEWUSER | CLONE_NEWNS)
     Path("/proc/self/setgroups").write_text("deny")
     Path("/proc/self/uid_map").write_text(f"{user} {user} 1")

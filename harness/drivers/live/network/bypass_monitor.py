@@ -65,8 +65,10 @@ class BypassMonitor:
         relay_mark: int = _UNUSED_MARK,
         host_services: Collection[SocketAddress] = (),
     ) -> None:
-        self._nodes, self._host_services = nodes, host_services
-        self._relay_address, self._relay_mark = relay_address, relay_mark
+        self._nodes = nodes
+        self._host_services = host_services
+        self._relay_address = relay_address
+        self._relay_mark = relay_mark
         self._services = {node.host.address: node.service for node in nodes}
         self._unix_flows: dict[TrafficFlow, None] = {}
         self._samplers: list[asyncio.Task[None]] = []
@@ -107,7 +109,8 @@ class BypassMonitor:
         return [*(flow.with_messages(sizes) for flow, sizes in flows.items()), *self._unix_flows]
 
     def _identify_flow(self, node: MonitoredNode, packets: _PacketCount) -> TrafficFlow | None:
-        address, port = packets.address, packets.port
+        address = packets.address
+        port = packets.port
         is_local = address.startswith("127.") or address == node.host.address
         if is_local and (address, port) not in self._host_services:
             return None

@@ -40,9 +40,12 @@ HANDSHAKE_TIMEOUT_S = 5.0
 # If more connections are waiting to authenticate, the oldest is closed.
 MAX_UNAUTHENTICATED = 100
 
-NONCE_BYTES, MAC_BYTES = 16, 32
+NONCE_BYTES = 16
+MAC_BYTES = 32
 # Distinct labels prevent a MAC from being reused in another step of the handshake.
-HELLO_LABEL, ANSWER_LABEL, PROOF_LABEL = (b"hello", b"answer", b"proof")
+HELLO_LABEL = b"hello"
+ANSWER_LABEL = b"answer"
+PROOF_LABEL = b"proof"
 
 SocketAddress = tuple[str, int]  # An IPv4 address and a port.
 MessageCallback = Callable[[NodeId, Message, Nanos], None]
@@ -94,7 +97,8 @@ class FramedConnection(asyncio.Protocol):
 
     def _flush(self) -> None:
         """Send all queued messages with a single write."""
-        frames, self._outbox = self._outbox, []
+        frames = self._outbox
+        self._outbox = []
         if self._transport is not None:
             self._transport.write(frames[0] if len(frames) == 1 else b"".join(frames))
 
@@ -164,7 +168,9 @@ def _frame_length_error(length: int) -> InfrastructureError:
 
 def split_frames(data: bytes) -> list[bytes]:
     """Split `data`, which must end at a frame boundary, into length-prefixed frames."""
-    frames, start, size = [], 0, len(data)
+    frames = []
+    start = 0
+    size = len(data)
     while start < size:
         end = start + 4 + int.from_bytes(data[start : start + 4], "big")
         frames.append(data[start:end])
@@ -202,7 +208,9 @@ class FrameCodec:
         Raises:
             InfrastructureError: If a frame is malformed.
         """
-        messages, start, size = [], 0, len(data)
+        messages = []
+        start = 0
+        size = len(data)
         try:
             while start + 4 <= size:
                 end = start + 4 + int.from_bytes(data[start : start + 4], "big")
@@ -458,7 +466,8 @@ class _ServerHandshake(asyncio.Protocol):
 
     def _respond_to_hello(self) -> None:
         """Verify the client's hello, and reply with the server's nonce and MAC."""
-        nonce, mac = self._buffer[:NONCE_BYTES], self._buffer[NONCE_BYTES : NONCE_BYTES + MAC_BYTES]
+        nonce = self._buffer[:NONCE_BYTES]
+        mac = self._buffer[NONCE_BYTES : NONCE_BYTES + MAC_BYTES]
         secret = self._listener.secret
         if not hmac.compare_digest(mac, _compute_mac(secret, HELLO_LABEL, nonce)):
             self._transport.abort()
@@ -472,7 +481,8 @@ class _ServerHandshake(asyncio.Protocol):
 
     def _verify_proof(self) -> None:
         """Verify the client's final MAC. Hand the connection to the application, or disconnect."""
-        proof, rest = self._buffer[:MAC_BYTES], self._buffer[MAC_BYTES:]
+        proof = self._buffer[:MAC_BYTES]
+        rest = self._buffer[MAC_BYTES:]
         if not hmac.compare_digest(
             proof, _compute_mac(self._listener.secret, PROOF_LABEL, self._nonces)
         ):

@@ -202,7 +202,8 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         for link in dict.fromkeys(action.links):
             host, rule = self._match_link(link)
             rules.setdefault(id(host), []).append(replace(rule, probability=probability))
-        fault_id, hosts = self._last_fault_id, self._get_affected_hosts(action)
+        fault_id = self._last_fault_id
+        hosts = self._get_affected_hosts(action)
         additions = [self._add_rules(host, rules[id(host)], fault_id) for host in hosts]
         errors = [
             e for e in await asyncio.gather(*additions, return_exceptions=True) if e is not None

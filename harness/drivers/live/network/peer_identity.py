@@ -31,11 +31,16 @@ HARNESS_MARK, *NODE_MARKS = range(4, 256, 4)  # The upper six bits of the type-o
 TCP_ESTABLISHED = "01"  # A socket state in /proc/net/tcp.
 
 # Linux constants that Python does not define.
-SO_ATTACH_REUSEPORT_CBPF, SO_MEMINFO = 51, 55
+SO_ATTACH_REUSEPORT_CBPF = 51
+SO_MEMINFO = 55
 SK_MEMINFO_DROPS = 8  # The index of the drop counter in SO_MEMINFO.
 # MAX_SYN_BYTES is an upper bound on the size of the saved headers.
-TCP_SAVE_SYN, TCP_SAVED_SYN, MAX_SYN_BYTES = (27, 28, 128)
-NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = (4, 20, 1)
+TCP_SAVE_SYN = 27
+TCP_SAVED_SYN = 28
+MAX_SYN_BYTES = 128
+NETLINK_SOCK_DIAG = 4
+SOCK_DIAG_BY_FAMILY = 20
+NLM_F_REQUEST = 1
 SKF_NET_OFF = 0xFFF00000  # The offset of the IP header for a BPF filter.
 BPF_LOAD, BPF_AND, BPF_JEQ, BPF_RET = 0x20, 0x54, 0x15, 0x06  # Classic BPF opcodes.
 
@@ -182,7 +187,8 @@ def identify_by_socket_owner(
 
     `node_by_session` is keyed by session ID, which is the PID of the node's first process.
     """
-    remote, local = connection.getpeername(), connection.getsockname()
+    remote = connection.getpeername()
+    local = connection.getsockname()
     inode = _find_inode_by_netlink(remote, local) or _find_inode_in_proc(remote[1])
     if not inode:
         return ""

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from weaklink.harness.injection.repetition import RequestCopy
     from weaklink.harness.injection.step_tracker import StepTracker
 
-CHUNK_BYTES, MAX_HELD_BYTES = 1 << 16, 1 << 22
+CHUNK_BYTES = 1 << 16
+MAX_HELD_BYTES = 1 << 22
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 PacketDropper = Callable[[asyncio.StreamWriter], None]
 CopySender = Callable[["RequestCopy"], Callable[[], object]]  # As `RepetitionPort.send_copy`.
@@ -77,11 +78,15 @@ class InterceptedConnection:
     ) -> None:
         from weaklink.harness.injection.interceptor import Interceptor
 
-        self.random, self._send_copy, self._drop_packets = random, send_copy, drop_packets
-        self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
+        self.random = random
+        self._send_copy = send_copy
+        self._drop_packets = drop_packets
+        self.to_server = InterceptedStream()
+        self.to_client = InterceptedStream()
         self._interceptor = Interceptor(link, tracker, self)
         self._has_output = asyncio.Event()
-        self._writers, self._tracker = writers, tracker
+        self._writers = writers
+        self._tracker = tracker
         tracker.add_connection(self._interceptor, link)
 
     def set_client_port(self, port: int) -> None:
@@ -135,7 +140,8 @@ class RelayInterception:
 
     def __init__(self, on_outage_change: Callable[[], object], drop_packets: PacketDropper) -> None:
         self._tracker: StepTracker | None = None
-        self._on_outage_change, self._drop_packets = on_outage_change, drop_packets
+        self._on_outage_change = on_outage_change
+        self._drop_packets = drop_packets
 
     def is_refusing(self, node: NodeId) -> bool:
         """Return whether a node has an outage."""

@@ -26,7 +26,8 @@ from weaklink.harness.injection.link_rules import MAX_REORDER_DELAY
 
 NETEM_QUEUE_LIMIT = 1_000_000  # Packets in flight. Any more would be dropped.
 NETEM_RATE = "100gbit"  # Setting a rate keeps packets in order despite jitter.
-INBOUND, OUTBOUND = "in", "out"
+INBOUND = "in"
+OUTBOUND = "out"
 DROP_MARK = "0x40000000"  # A single bit, so that the rest of a packet's mark is preserved.
 LOSS_RESOLUTION = 10_000  # A loss probability is rounded to a multiple of 1 / LOSS_RESOLUTION.
 
@@ -104,7 +105,8 @@ def _format_netem(shapes: Sequence[ShapeLinks]) -> str:
     >>> _format_netem([ShapeLinks("a", (), reorder=0.25)])
     'netem limit 1000000 rate 100gbit delay 2000us 0us reorder 25%'
     """
-    delay, jitter = sum(shape.delay for shape in shapes), sum(shape.jitter for shape in shapes)
+    delay = sum(shape.delay for shape in shapes)
+    jitter = sum(shape.jitter for shape in shapes)
     if any(shape.reorder for shape in shapes):
         delay = max(delay, MAX_REORDER_DELAY)
     clauses = [f"netem limit {NETEM_QUEUE_LIMIT} rate {NETEM_RATE}"]
@@ -141,7 +143,8 @@ class NetemCounters(Struct, frozen=True):
 
         The result is keyed by effect, and omits counts of zero.
         """
-        lost, reordered = self.lost - baseline.lost, self.reordered - baseline.reordered
+        lost = self.lost - baseline.lost
+        reordered = self.reordered - baseline.reordered
         forwarded = self.forwarded - baseline.forwarded
         counts = {
             "delayed": forwarded - reordered if shape.delay or shape.jitter else 0,

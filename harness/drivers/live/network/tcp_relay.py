@@ -56,7 +56,9 @@ class RelayDirection:
     def __init__(
         self, link: DirectedLink, sender: asyncio.StreamWriter, receiver: asyncio.StreamWriter
     ) -> None:
-        self.link, self.sender, self.receiver = link, sender, receiver
+        self.link = link
+        self.sender = sender
+        self.receiver = receiver
         self.unacked_since = 0.0
 
 
@@ -77,8 +79,10 @@ class TcpRelay:
         `sources` are the nodes that will connect through it. `on_accept` receives this relay and
         each accepted socket. `bind` creates a socket that can share its address. Port 0 means any.
         """
-        self.node, self.sources = node, sources
-        self._on_accept, self._bind = on_accept, bind
+        self.node = node
+        self.sources = sources
+        self._on_accept = on_accept
+        self._bind = bind
         self._is_listening = self._should_listen = self._has_outage = False
         self._blocked_patterns: Collection[peer_identity.SynPattern] | None = ()
         # Without Linux, a bound socket does not refuse connections, so `listen` binds it.
@@ -106,7 +110,8 @@ class TcpRelay:
         An attempt is blocked if its SYN packet matches one of `blocked_patterns`. If
         `blocked_patterns` is None, all attempts are blocked.
         """
-        self._should_listen, self._blocked_patterns = True, blocked_patterns
+        self._should_listen = True
+        self._blocked_patterns = blocked_patterns
         if self._has_outage and blocked_patterns is not None:
             self._stop_listening()
             return
@@ -265,7 +270,8 @@ class RelayGroup:
             ]
             if peer := client[1].get_extra_info("peername"):
                 connection.set_client_port(self.find_real_peer(peer)[1])
-            from_client, from_server = connection.to_server, connection.to_client
+            from_client = connection.to_server
+            from_server = connection.to_client
         upstream = RelayDirection(link, client[1], server[1])
         downstream = RelayDirection((link[1], link[0]), server[1], client[1])
         pumps += [
@@ -299,7 +305,8 @@ class RelayGroup:
         self, direction: RelayDirection, reader: asyncio.StreamReader | InterceptedStream
     ) -> None:
         """Forward one direction of a connection in order, applying the link's faults."""
-        link, writer = direction.link, direction.receiver
+        link = direction.link
+        writer = direction.receiver
         loop = asyncio.get_running_loop()
         deliver_at = 0.0
         while data := await reader.read(CHUNK_BYTES):

@@ -205,7 +205,8 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             await self._healed.wait_for(lambda: not self._find_partitions(link))
 
     async def _wait_for_delivery(self, direction: RelayDirection) -> None:
-        link, started = direction.link, time.monotonic()
+        link = direction.link
+        started = time.monotonic()
         if self._find_partitions(link):
             await self._wait_until_healed(link)
             activity = read_tcp_activity(direction.sender)
@@ -288,7 +289,8 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
         """Heal a link fault, and return how much traffic it affected."""
-        baselines, action = self._drop_baselines.pop(tag), self._active_faults[tag]
+        baselines = self._drop_baselines.pop(tag)
+        action = self._active_faults[tag]
         if isinstance(action, DropLinks):
             for relay, count in baselines.items():
                 links = {(source, relay.node) for source in relay.sources}

@@ -34,7 +34,9 @@ class TunnelEnd(asyncio.Protocol):
         self, tunnel_id: int, ends: dict[int, Any], send: Callable[[TunnelData], None]
     ) -> None:
         """Create an end that buffers its input until its socket is connected."""
-        self._id, self._ends, self._send = tunnel_id, ends, send
+        self._id = tunnel_id
+        self._ends = ends
+        self._send = send
         self._transport: asyncio.Transport | None = None
         self._backlog: list[bytes | None] = []
         self._open_directions = 2

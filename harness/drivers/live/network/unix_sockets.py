@@ -27,7 +27,8 @@ class UnixSocketTable:
     """The `UnixPeerSource` of the namespace of the thread that creates it."""
 
     def __init__(self) -> None:
-        self._file, self._own_paths = io.FileIO("/proc/thread-self/net/unix"), set[str]()
+        self._file = io.FileIO("/proc/thread-self/net/unix")
+        self._own_paths = set[str]()
 
     async def wait_for_peers(self, known: Collection[str]) -> list[str]:
         while True:
@@ -47,7 +48,8 @@ def _parse_unix_table(table: bytes) -> tuple[set[str], set[str]]:
 
     The server's end of a connection has the listener's path, but is in the client's namespace.
     """
-    listening, connected = set[str](), set[str]()
+    listening = set[str]()
+    connected = set[str]()
     for line in table.decode(errors="replace").splitlines()[1:]:
         match line.split(maxsplit=7):
             case [_, _, _, _, kind, state, _, path] if kind in _STREAM_TYPES:

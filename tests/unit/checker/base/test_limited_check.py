@@ -102,7 +102,8 @@ def test_failure_while_explaining_keeps_the_verdict(code: FindingCode) -> None:
 
 def test_limit_is_not_enforced_within_its_margin() -> None:
     process = FakeProcess()
-    process.time, process.memory = 5 * SECOND + TIME_MARGIN - 1, 1000 + MEMORY_MARGIN
+    process.time = 5 * SECOND + TIME_MARGIN - 1
+    process.memory = 1000 + MEMORY_MARGIN
     assert process.budget.exceeded_limit() and not process.budget.find_overrun()
 
 
@@ -174,7 +175,7 @@ def test_stages_agree_on_the_verdict_and_the_findings(
     checks: list[list[CheckResult]] = []
 
     def record(checker: StagedChecker, history: History, budget: CheckBudget) -> CheckResult:
-        checks.append([*checker.check_in_stages(history, budget)])
+        checks.append(list(checker.check_in_stages(history, budget)))
         return checks[-1][-1]
 
     monkeypatch.setattr(StagedChecker, "check", record)

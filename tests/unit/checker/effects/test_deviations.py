@@ -79,7 +79,7 @@ def update_many(count: int) -> Effects:
 def test_column_of_a_large_update_is_not_unexpected_in_a_small_one(
     samples: list[int], background: list[int]
 ) -> None:
-    reference = learn_reference([*map(update_many, samples)], [*map(update_many, background)])
+    reference = learn_reference(list(map(update_many, samples)), list(map(update_many, background)))
     assert not find_deviations(reference, update_many(5))
 
 

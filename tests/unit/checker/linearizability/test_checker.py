@@ -495,7 +495,7 @@ def test_hard_keys_do_not_hide_a_violation_in_a_small_key() -> None:
     ]
     write = ok_op(900, 901, 9999, "write", 1, key=99)
     read = ok_op(902, 903, 9999, "read", 2, key=99)
-    history = build_history([*hard], write, read)
+    history = build_history(list(hard), write, read)
     ticks = iter(range(10**9))
     checker = LinearizabilityChecker(CasRegisterModel(), explain=False)
     assert checker.check(history, TimeBudget(lambda: next(ticks), 10)).verdict == Verdict.INVALID

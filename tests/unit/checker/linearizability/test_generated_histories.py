@@ -80,7 +80,8 @@ def test_busy_window_has_concurrent_writes() -> None:
     for kind in VIOLATION_KINDS:
         generated = generate_register_history(Shape(1000, 20, cas=True, values=5, bad=kind))
         inside = [generated.operations[i] for i in generated.window]
-        start, end = min(op.call for op in inside), max(op.ret for op in inside)
+        start = min(op.call for op in inside)
+        end = max(op.ret for op in inside)
         others = [op for i, op in enumerate(generated.operations) if i not in generated.window]
         concurrent = [op for op in others if op.ret > start and op.call < end]
         assert sum(op.f != "read" and op.type == OK for op in concurrent) >= 5, kind

@@ -61,7 +61,8 @@ def with_distinct_times(history: History) -> History:
 
 @pytest.mark.parametrize("name", ["cas-register", "mutex", "append-list", "counter"])
 def test_alarm_fires_at_end_of_shortest_violating_prefix(name: str, seeds: Seeds) -> None:
-    model, alarms = MODELS[name](), 0
+    model = MODELS[name]()
+    alarms = 0
     for seed in seeds(30):
         rng = random.Random(f"online/{name}/{seed}")
         history = with_distinct_times(

@@ -54,7 +54,8 @@ def random_small_case(name: str, rng: random.Random) -> tuple[Any, History]:
 
 @pytest.mark.parametrize("name", MODELS)
 def test_every_algorithm_agrees_with_brute_force(name: str, seeds: Seeds) -> None:
-    invalid_count, algorithms = 0, set()
+    invalid_count = 0
+    algorithms = set()
     for seed in seeds(40):
         model, history = random_small_case(name, random.Random(f"{name}/{seed}"))
         agreement = compare_algorithms(model, history, thorough=seed % 4 == 0)
@@ -78,7 +79,8 @@ def format_disagreement(model: Any, history: History, disagreement: str) -> str:
 def test_generator_covers_every_operation_of_every_model() -> None:
     for name, make in MODELS.items():
         model = make()
-        aliases, uncovered = model.aliases, set(model.operations)
+        aliases = model.aliases
+        uncovered = set(model.operations)
         for case in range(300):
             if not uncovered:
                 break

@@ -97,7 +97,8 @@ def simulate_correct_register(
         ret = call + rng.randint(1, 30)
         free[c] = ret + 1
         plan.append((rng.uniform(call, ret), c, call, ret))
-    lines, state = [], None
+    lines = []
+    state = None
     values = rng.randint(2, 5)
     for _, c, call, ret in sorted(plan):
         f = rng.choice(("read", "write", "cas"))
@@ -105,16 +106,20 @@ def simulate_correct_register(
         old = rng.choice([state, rng.randrange(values)])
         value: Any = None if f == "read" else new if f == "write" else [old, new]
         process = c + 1000 * incarnations[c]
-        type_, result, error = OK, value, None
+        type_ = OK
+        result = value
+        error = None
         if f == "read":
             result = state
         elif f == "cas" and old != state:
-            type_, error = FAIL, "precondition-failed"
+            type_ = FAIL
+            error = "precondition-failed"
         lost = rng.random() < unknown
         if f != "read" and error is None and not (lost and rng.random() < 0.3):
             state = new
         if lost:
-            type_, error = INFO, "timeout"
+            type_ = INFO
+            error = "timeout"
             incarnations[c] += 1
         lines.append((call, 0, len(lines), Op(-1, call, process, INVOKE, f, value)))
         done = Op(-1, ret, process, type_, f, result)

@@ -43,8 +43,10 @@ def test_search_recovers_from_an_early_wrong_choice(name: str) -> None:
 
 
 def test_verification_rejects_each_kind_of_wrong_order() -> None:
-    first, second = Operation("write", 1, 1, 0, 1, 0), Operation("write", 2, 2, 2, 5, 1)
-    read, lost = Operation("read", None, 2, 3, 4, 2), Operation("write", 3, UNKNOWN, 6, FOREVER, 3)
+    first = Operation("write", 1, 1, 0, 1, 0)
+    second = Operation("write", 2, 2, 2, 5, 1)
+    read = Operation("read", None, 2, 3, 4, 2)
+    lost = Operation("write", 3, UNKNOWN, 6, FOREVER, 3)
 
     def is_accepted(*order: Operation) -> bool:
         return witness.is_linearization(RegisterModel(), [first, second, read, lost], order)

@@ -205,9 +205,11 @@ class FourAccountBankModel:
 def test_one_wrong_read_has_a_small_counterexample(seed: int) -> None:
     """This holds although the model has thousands of states."""
     rng = random.Random(seed)
-    state, rows = FourAccountBankModel().initial(), []
+    state = FourAccountBankModel().initial()
+    rows = []
     for i in range(200):
-        process, start = i % 5, 10 * i
+        process = i % 5
+        start = 10 * i
         span = start, start + rng.randint(5, 45), process
         after = FourAccountBankModel().step(
             state, "transfer", value := [*rng.sample(range(4), 2), 1], None

@@ -29,7 +29,8 @@ def random_unusual_ops(rng: random.Random, model: Any) -> list[list[Any]]:
         outcome = rng.choice(("ok", "ok", "ok", "fail", "info"))
         if outcome == "fail" and rng.random() < 0.5:
             fields |= {"error": rng.choice(("precondition-failed", "bad-version", 3, [1]))}
-        argument, result = rng.choice(VALUES), rng.choice(VALUES)
+        argument = rng.choice(VALUES)
+        result = rng.choice(VALUES)
         rows.append(
             [(2 * i, i, "invoke", f, argument, fields), (2 * i + 1, i, outcome, f, result, fields)]
         )

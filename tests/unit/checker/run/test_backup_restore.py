@@ -24,7 +24,8 @@ def nemesis_step(start: float, end: float, f: str) -> list[Any]:
     return [(start, "nemesis", "info", f, None), (end, "nemesis", "info", f, report)]
 
 
-BACKUP, RESTORE = nemesis_step(10, 12, "backup"), nemesis_step(20, 22, "restore")
+BACKUP = nemesis_step(10, 12, "backup")
+RESTORE = nemesis_step(20, 22, "restore")
 
 
 def check_verdict(history: History) -> str:
@@ -66,7 +67,7 @@ def test_violation_before_restore_is_still_reported() -> None:
 
 def test_history_without_restore_is_not_branched() -> None:
     history = build_history(ok_op(0, 1, 0, "write", 1), BACKUP, ok_op(30, 31, 1, "read", None))
-    assert len([*split_at_restores(history)]) == 1 and check_verdict(history) == Verdict.INVALID
+    assert len(list(split_at_restores(history))) == 1 and check_verdict(history) == Verdict.INVALID
 
 
 def test_final_reads_need_only_what_the_backup_had() -> None:

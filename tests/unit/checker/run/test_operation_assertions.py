@@ -17,7 +17,8 @@ from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult
 
-EXPIRED, HANDLED = {"session_expired": True}, {"is_error_handled": True}
+EXPIRED = {"session_expired": True}
+HANDLED = {"is_error_handled": True}
 # One letter for each kind of completion.
 COMPLETIONS: dict[str, tuple[str, dict[str, Any]]] = {
     ".": ("ok", {}),
@@ -44,7 +45,8 @@ KILL = (
 def call(
     letter: str, start: int, duration: int = 10, record: int = 0, node: str = "n1"
 ) -> list[Any]:
-    (op_type, fields), value = COMPLETIONS[letter], {"id": record or start}
+    (op_type, fields) = COMPLETIONS[letter]
+    value = {"id": record or start}
     fields = fields if letter == "t" else {**fields, "node": node}
     return [
         (start, start, "invoke", "read", value),
@@ -74,20 +76,23 @@ def expect_verdict(letters: str, recovery_s: int | None) -> str:
         is_passing = any(j > i for j in served) and (began == 0 or is_late_recovery)
         if i in served or not (i in window or is_passing):
             remaining.add(letter)
-    if remaining & {*"aAh"}:
+    if remaining & set("aAh"):
         return "invalid"
     if "h" in letters:
         return "unknown"
-    return "unknown" if remaining & {*"utsx"} or remaining >= {*"cn"} else "valid"
+    return "unknown" if remaining & set("utsx") or remaining >= set("cn") else "valid"
 
 
 def test_verdict_agrees_with_the_documented_rules(seeds: Seeds) -> None:
     for seed in seeds(300):
-        rng, letters = Random(seed), 16 * ["."]
+        rng = Random(seed)
+        letters = 16 * ["."]
         for _ in range(rng.randint(1, 3)):
-            start, length = rng.randrange(14), rng.randint(1, 6)
+            start = rng.randrange(14)
+            length = rng.randint(1, 6)
             letters[start : start + length] = length * rng.choice("crnuuudttsxaaAeh")
-        recovery_s, text = rng.choice([None, None, 1, 8]), "".join(letters)
+        recovery_s = rng.choice([None, None, 1, 8])
+        text = "".join(letters)
         result = check(*KILL, *each_second(text), recovery_time=recovery_s and recovery_s * SECOND)
         assert result.verdict == expect_verdict(text, recovery_s), (text, recovery_s)
         assert result.verdict != "unknown" or all(it.remedy for it in result.findings)

@@ -64,7 +64,8 @@ def check_property(spec: dict[str, Any], *ops: Op) -> CheckResult:
     assert isinstance(prop, QueryProperty)
     if "eventually" in spec and ops and ops[-1].f == PROPERTY_F:
         # Repeat the last result until it decides the property.
-        last, delay = ops[-1], prop.within + SECOND
+        last = ops[-1]
+        delay = prop.within + SECOND
         value = last.value | {"started": last.value["started"] + delay}
         ops += (replace(last, time=last.time + delay, value=value),)
     return PropertyChecker(prop).check(build_history(*ops), default_budget())
@@ -145,9 +146,9 @@ def test_headline_counts_in_the_users_own_nouns() -> None:
 def test_all_missing_orders_are_marked() -> None:
     orders = [*order_ops(0, 1, 1, ok), *order_ops(1, 2, 2, ok), *order_ops(2, 3, 3, ok)]
     (anomaly,) = check_property(EVENTUALLY_PROPERTY, *orders, query_result(9, [2])).anomalies
-    assert len(anomaly.similar_ops) == 1 and {anomaly.violating_op, *anomaly.similar_ops} == {
-        *anomaly.counterexample
-    }
+    assert len(anomaly.similar_ops) == 1 and {anomaly.violating_op, *anomaly.similar_ops} == set(
+        anomaly.counterexample
+    )
 
 
 def test_property_without_an_acknowledged_operation_is_unknown() -> None:
@@ -174,7 +175,8 @@ def test_shape_error_is_unknown_so_that_it_hides_no_violation() -> None:
 
 def test_lookups_are_checked() -> None:
     query = {"get": "/{order.id}", "expect": "{order.id}", "not_found_on": 404}
-    spec, orders = {"name": "each order is there", "eventually": query}, order_ops(0, 1, 1, ok)
+    spec = {"name": "each order is there", "eventually": query}
+    orders = order_ops(0, 1, 1, ok)
     assert (
         check_property(
             spec, *orders, query_result(9, None, lookups=[{"fields": {"id": 1}, "result": 1}])
@@ -196,8 +198,10 @@ def test_failed_queries_are_excused_as_documented(seeds: Seeds) -> None:
     verdicts = Counter[bool]()
     for seed in seeds(150):
         rng = Random(seed)
-        is_live, recovery_s = rng.random() < 0.5, rng.choice([None, 2, 8])
-        kind, first = rng.choice(["unserved", "timeout", "served", "declared"]), rng.randint(2, 20)
+        is_live = rng.random() < 0.5
+        recovery_s = rng.choice([None, 2, 8])
+        kind = rng.choice(["unserved", "timeout", "served", "declared"])
+        first = rng.randint(2, 20)
         failing = range(first, first + rng.choice([1, 1, 2, 4]))
         evaluations = [
             query_result(

@@ -70,7 +70,8 @@ def check_run(
 ) -> CheckResult:
     """Check a run with one kill, and with a random rate, background failure rate and error."""
     rng = Random(seed)
-    restart_ms, noise = kill_ms + 1000, rng.choice((0, 0.02, 0.05))
+    restart_ms = kill_ms + 1000
+    noise = rng.choice((0, 0.02, 0.05))
     error = error or rng.choice(OUTAGE_ERRORS)
     is_custom = rng.random() < 0.5 if is_custom is None else is_custom
     rows = [

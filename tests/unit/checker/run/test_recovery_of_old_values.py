@@ -12,7 +12,8 @@ from tests.support.builders.histories import build_history, fault_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.availability import AvailabilityChecker
 
-KILL_MS, RESTART_MS = 3000, 4000
+KILL_MS = 3000
+RESTART_MS = 4000
 # Maps the time of a `show`, and the creation time of its order, to an error or to None.
 Responder = Callable[[int, int], Any]
 
@@ -22,7 +23,9 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
 
     `cancel` is "some" to cancel random orders, or "old" to cancel all orders just before the kill.
     """
-    rng, created, cancelled = Random(seed), dict[int, int](), set[int]()
+    rng = Random(seed)
+    created = dict[int, int]()
+    cancelled = set[int]()
     rows: list[Any] = [
         fault_op(KILL_MS, "kill", fault="kill", state="installed", targets=["n1"]),
         fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
@@ -39,7 +42,7 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
         rows.append([(at, len(rows), "invoke", f, value), (at + 5, len(rows), *result)])
 
     for at in (*range(0, KILL_MS - 20, 20), *range(RESTART_MS, end_ms, 20)):
-        order = rng.choice([*created] or [0])
+        order = rng.choice(list(created) or [0])
         if not created or rng.random() < 0.6:
             created[len(rows)] = at
             send(at, "order", {"id": len(rows), "item": rng.randint(1, 5)})

@@ -22,13 +22,16 @@ LAST_RESTART = 8 * SECOND
 
 def run_with_kills(seed: int, *, is_damaged: bool, depth: SampleDepth) -> History:
     """Kill a server twice. If it is damaged, every tenth read fails from a random time on."""
-    rng, events, reads = Random(seed), list[Op](), 0
+    rng = Random(seed)
+    events = list[Op]()
+    reads = 0
     watcher = RecoveryWatcher(ClientPlacement(), 5 * SECOND, depth)
     damaged_at = rng.randrange(
         2 * SECOND, LAST_RESTART if depth is SampleDepth.FULL else 4 * SECOND
     )
     faults = {2 * SECOND: "kill", 3 * SECOND: "start", 7 * SECOND: "kill", LAST_RESTART: "start"}
-    is_down, now = False, 0
+    is_down = False
+    now = 0
     while now <= LAST_RESTART or (now < 40 * SECOND and watcher.needs_requests(now)):
         if now in faults:
             is_down = faults[now] == "kill"

@@ -144,7 +144,8 @@ def has_serial_order_of_sets(txns: list[tuple[int, str]]) -> bool:
 def test_lists_with_allowed_order_and_duplicates_agree_with_brute_force(seeds: Seeds) -> None:
     for seed in seeds(75):
         rng = Random(seed)
-        txns, state = [(0, "ax1"), (0, "ax2"), (1, "rx12"), (1, "rx21")], ["1", "2"]
+        txns = [(0, "ax1"), (0, "ax2"), (1, "rx12"), (1, "rx21")]
+        state = ["1", "2"]
         for element in "345":
             seen = [other for other in state if rng.random() < 0.93]
             seen += rng.choices([*state, *state, *state, "5"], k=rng.randrange(2))

@@ -274,10 +274,8 @@ def test_allowed_elements_anywhere_change_no_verdict(
 ) -> None:
     checker = TransactionChecker("si,linearizable-keys", allow="phantom,G1a,future-read")
     for seed in seeds(3):
-        rng, txn_list = (
-            Random(seed),
-            from_history(transactional_database.generate_history(store_class, seed, 15)),
-        )
+        rng = Random(seed)
+        txn_list = from_history(transactional_database.generate_history(store_class, seed, 15))
         failed = [part for x in txn_list if x.outcome == "fail" for part in x.micro_ops]
         lists = {}
         for i, x in enumerate(txn_list):

@@ -127,7 +127,8 @@ def test_recorded_database_histories_get_known_verdicts(
     name: str, si_verdict: str, serializable_verdict: str
 ) -> None:
     history = load(RECORDED_DIR / name)
-    txns, micro_ops = from_history(history), parse_transactions(history)
+    txns = from_history(history)
+    micro_ops = parse_transactions(history)
     observed = build_reads_from(micro_ops)
     for isolation, expected in (
         ("snapshot isolation", si_verdict),

@@ -70,9 +70,11 @@ def test_columnar_and_line_by_line_parsing_agree(
         loaded = load_jsonl(text, tmp_path)
         assert loaded.columns is not None and len(loaded.columns.micro_ops.line)
         plain = History(list(loaded.ops))
-        columnar, by_line = parse_transactions(loaded), parse_transactions(plain)
+        columnar = parse_transactions(loaded)
+        by_line = parse_transactions(plain)
         assert normalize(columnar) == normalize(by_line)
-        columnar_reads, by_line_reads = build_reads_from(columnar), build_reads_from(by_line)
+        columnar_reads = build_reads_from(columnar)
+        by_line_reads = build_reads_from(by_line)
         assert [(f.name, f.read) for f in columnar_reads.anomalies] == [
             (f.name, f.read) for f in by_line_reads.anomalies
         ]
@@ -120,7 +122,9 @@ def test_keys_and_values_of_any_type_are_parsed_from_columns(
 
 def renumber_ids(txns: TransactionTable) -> list[Any]:
     """Describe each micro-operation, with keys and values numbered by first appearance."""
-    keys, values, result = dict[int, int](), {0: 0}, []
+    keys = dict[int, int]()
+    values = {0: 0}
+    result = []
     for key, is_write, value, size in zip(
         txns.key, txns.is_write, txns.value, txns.size, strict=True
     ):

@@ -91,7 +91,7 @@ def test_dirty_writes_agree_with_brute_force(seeds: Seeds) -> None:
 def test_store_with_write_locks_satisfies_read_uncommitted(seeds: Seeds) -> None:
     for seed in seeds(100):
         txns = isolation_levels.generate_interleaved_txns(seed, write_locks=True)
-        assert [*assert_levels_agree(txns, [parse_level("strong read uncommitted")])]
+        assert list(assert_levels_agree(txns, [parse_level("strong read uncommitted")]))
 
 
 def test_read_atomic_does_not_require_transitive_visibility() -> None:
@@ -102,7 +102,7 @@ def test_read_atomic_does_not_require_transitive_visibility() -> None:
         OracleTransaction(2, 7, 13, "ok", [("w", "y", 21)]),
         OracleTransaction(1, 8, 20, "ok", [("r", "y", None)]),
     ]
-    satisfied = {*assert_all_levels_agree(txns)}
+    satisfied = set(assert_all_levels_agree(txns))
     assert "strong read atomic" in satisfied
     assert "strong snapshot isolation" not in satisfied
 
@@ -126,7 +126,8 @@ def test_longer_histories_have_an_order_or_a_proof(seeds: Seeds) -> None:
     outcomes = set()
     for seed in seeds(SEEDS_NEEDING_SEARCH):
         txns = isolation_levels.generate_nearly_serial_txns(seed)
-        observed, serializable = to_reads_from(txns), parse_level("serializable")
+        observed = to_reads_from(txns)
+        serializable = parse_level("serializable")
         unsearched = (
             solver._WriteOrderSearch(observed, serializable, UnlimitedBudget())
             .solve(max_guesses=0)

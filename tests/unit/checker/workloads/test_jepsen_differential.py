@@ -134,7 +134,8 @@ def test_set_full_agrees_with_jepsen(seeds: Seeds) -> None:
         ]
         for name in ("stable", "lost", "never-read"):
             assert data[f"{name}-count"] == outcomes.count(name), seed
-        lost, stable = "lost" in outcomes, "stable" in outcomes
+        lost = "lost" in outcomes
+        stable = "stable" in outcomes
         assert verdict == ("invalid" if lost else "valid" if stable else "unknown")
         verdicts[verdict] += 1
     assert min(verdicts["valid"], verdicts["invalid"]) > CASE_COUNT / 10
@@ -337,9 +338,11 @@ def test_sequential_and_adya_agree_with_jepsen(seeds: Seeds) -> None:
             "invalid" if is_bad else "valid"
         )
 
-        ops, oks = [], Counter[int]()
+        ops = []
+        oks = Counter[int]()
         for _ in range(4):
-            key, type_ = rng.randrange(5), rng.choice(("ok", "ok", "fail"))
+            key = rng.randrange(5)
+            type_ = rng.choice(("ok", "ok", "fail"))
             oks[key] += type_ == "ok"
             for kind in ("invoke", type_):
                 ops.append(Op(len(ops), len(ops), 0, kind, "insert", [key, [None, 1]]))

@@ -44,7 +44,8 @@ def send(process: int, *messages: Any, type_: str = "ok", key: str = "x") -> tup
 
 def poll(process: int, *polls: dict[str, Any], type_: str = "ok") -> tuple[Row, Row]:
     """Return the rows of a poll. Each of `polls` maps keys to [offset, value] pairs."""
-    invoked, completed = [["poll"] for _ in polls], [["poll", batch] for batch in polls]
+    invoked = [["poll"] for _ in polls]
+    completed = [["poll", batch] for batch in polls]
     return (process, "invoke", "poll", invoked), (process, type_, "poll", completed)
 
 
@@ -180,7 +181,8 @@ def random_valid_history(rng: Random) -> list[Row]:
     positions = {process: dict.fromkeys(messages, 0) for process in range(3)}
     rows: list[Row] = [row for process in positions for row in assign(process, *messages)]
     for value in range(60):
-        process, key = rng.randrange(3), rng.choice("xy")
+        process = rng.randrange(3)
+        key = rng.choice("xy")
         if rng.random() < 0.5:
             rows += _poll_from_offsets(process, messages, positions[process], rng.randrange(1, 4))
         elif rng.random() < 0.2:

@@ -15,7 +15,9 @@ from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.runner.checking.history_check import build_checker
 from weaklink.harness.store.history_loader import load
 
-VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
+VALID = "valid"
+INVALID = "invalid"
+UNKNOWN = "unknown"
 
 
 class UnlimitedBudget:

@@ -46,7 +46,8 @@ def with_log_gaps(history: History) -> History:
     rng = Random(len(history.ops))
 
     def keep(node: str, log: list[Any]) -> list[Any]:
-        kept, is_kept = [], rng.random() < 0.6
+        kept = []
+        is_kept = rng.random() < 0.6
         for line in log:
             is_kept ^= rng.random() < 0.08
             kept += [line] * is_kept
@@ -225,7 +226,8 @@ def replace_op(history: History, index: int, **fields: Any) -> History:
 
 def find_completion(history: History, predicate: Callable[[Op, Op], bool]) -> int:
     """Return the index of the first ok or fail for which `predicate(invocation, op)` holds."""
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     return next(
         i
         for i, op in enumerate(ops)
@@ -329,11 +331,13 @@ def test_z1_detects_write_ordered_before_acknowledged_write() -> None:
             and op.session != ops[first].session
         ),
     )
-    a, b = ops[first].position, ops[later].position
+    a = ops[first].position
+    b = ops[later].position
     swapped = replace_op(replace_op(history, first, position=b), later, position=a)
     corrupted = edit_logs(swapped, lambda line: None)
     for dump in corrupted.node_states.values():
-        i, j = (a & 0xFFFFFFFF) - 1, (b & 0xFFFFFFFF) - 1
+        i = (a & 0xFFFFFFFF) - 1
+        j = (b & 0xFFFFFFFF) - 1
         dump.log[i], dump.log[j] = (
             {**dump.log[j], "index": i + 1, "position": a},
             {**dump.log[i], "index": j + 1, "position": b},
@@ -353,7 +357,8 @@ def test_z1_compares_with_highest_acknowledged_zxid() -> None:
 def test_z2_detects_writes_reordered_within_session() -> None:
     """The writes are concurrent, so only the session orders them."""
     history = FakeZkEnsemble(3, pipeline=4, read_ratio=0.1).run(400)
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     pairs = [
         (i, j)
         for i, a in enumerate(ops)
@@ -517,7 +522,8 @@ def _op(time: int, process: int, type_: str, f: str, value: Any, position: int =
 
 
 def test_zxid_counter_may_restart_in_each_epoch() -> None:
-    first, second = 1 << 32 | 900, 2 << 32 | 3
+    first = 1 << 32 | 900
+    second = 2 << 32 | 3
     ops = [
         *(_op(1, 0, "invoke", "write", 5), _op(2, 0, "ok", "write", 5, first)),
         *(_op(3, 1, "invoke", "read", None), _op(4, 1, "ok", "read", 5, 2 << 32 | 1)),

@@ -234,7 +234,8 @@ class LogOrderModel:
 def _to_log_order_history(history: History) -> History:
     """Translate a history for `LogOrderModel`, by comparing each read's reply with every state."""
     evidence = ZooKeeperHistoryIndex(history)
-    log, requests = evidence.log, evidence.requests
+    log = evidence.log
+    requests = evidence.requests
     states = [ReplayTree()]
     for entry in log.entries:
         states.append(ReplayTree())
@@ -251,9 +252,11 @@ def _to_log_order_history(history: History) -> History:
     ]
     for r in requests:
         if r.invoke_line in entry_index:
-            f, value = "entry", entry_index[r.invoke_line]
+            f = "entry"
+            value = entry_index[r.invoke_line]
         elif r.kind == READ and r.position is not None:
-            f, value = "read", tuple(i for i, s in enumerate(states) if _state_matches_reply(s, r))
+            f = "read"
+            value = tuple(i for i, s in enumerate(states) if _state_matches_reply(s, r))
         else:
             continue
         invoked = replace(history.ops[r.invoke_line], f=f, value=value)

@@ -46,7 +46,8 @@ def check_config(*parts: Any) -> CheckResult:
     return ConfigRecipeChecker().check(build_history(*parts), UnlimitedBudget())
 
 
-CONFIG_1, CONFIG_2 = configure_ok(0, 1, 1, 5), configure_ok(10, 11, 2, 15)
+CONFIG_1 = configure_ok(0, 1, 1, 5)
+CONFIG_2 = configure_ok(10, 11, 2, 15)
 
 
 @pytest.mark.parametrize(
@@ -131,10 +132,14 @@ def test_history_with_insufficient_information_is_unknown(parts: list[Any]) -> N
 
 def random_valid_ops(rng: Random) -> list[Any]:
     """Generate a valid history of the ready-znode recipe, with monotonic reads in each session."""
-    parts, changes, zxid, now = [], list[tuple[int, int, int]](), 1, 0
+    parts = []
+    changes = list[tuple[int, int, int]]()
+    zxid = 1
+    now = 0
     for number in range(1, rng.randrange(3, 8)):
         start_zxid, zxid = zxid + 1, zxid + rng.randrange(3, 6)
-        start, end = now, now + rng.randrange(5, 15)
+        start = now
+        end = now + rng.randrange(5, 15)
         outcome = rng.choice(("ok", "ok", "ok", "ok", "info", "fail"))
         if outcome == "ok":
             parts.append(configure_ok(start, end, number, zxid))

@@ -49,7 +49,8 @@ def check_counter(*parts: Any) -> CheckResult:
     return CounterRecipeChecker().check(build_history(*parts), UnlimitedBudget())
 
 
-INCREMENT_1, INCREMENT_2 = increment(0, 1, 0, 1, 5), increment(2, 3, 1, 2, 8)
+INCREMENT_1 = increment(0, 1, 0, 1, 5)
+INCREMENT_2 = increment(2, 3, 1, 2, 8)
 
 
 @pytest.mark.parametrize(

@@ -16,10 +16,12 @@ from weaklink.harness.history.history import History
 
 def random_counter_history(rng: Random) -> History:
     """Generate up to six operations of a correct counter, and corrupt some values and zxids."""
-    value, parts = 0, []
+    value = 0
+    parts = []
     for process in range(rng.randrange(2, 7)):
         time = 10 * process + rng.choice((0, 0, 0, 5, -5))
-        start, end = time - rng.randrange(1, 25), time + rng.randrange(1, 25)
+        start = time - rng.randrange(1, 25)
+        end = time + rng.randrange(1, 25)
         f = rng.choice(("increment", "increment", "read"))
         is_indeterminate = f == "increment" and rng.random() < 0.35
         if f == "increment" and not (is_indeterminate and rng.random() < 0.5):

@@ -56,8 +56,11 @@ def check_queue(*parts: Any) -> CheckResult:
     return QueueRecipeChecker().check(build_history(*parts), UnlimitedBudget())
 
 
-PUT_A, PUT_B = put(0, 1, 0, 3), put(2, 3, 1, 5)
-TAKE_A, TAKE_B, DRAINED = take(4, 5, 0, 0, 7), take(6, 7, 1, 1, 9), empty_take(20, 21)
+PUT_A = put(0, 1, 0, 3)
+PUT_B = put(2, 3, 1, 5)
+TAKE_A = take(4, 5, 0, 0, 7)
+TAKE_B = take(6, 7, 1, 1, 9)
+DRAINED = empty_take(20, 21)
 
 
 @pytest.mark.parametrize(
@@ -186,20 +189,26 @@ def test_history_with_insufficient_information_is_unknown(parts: list[Any]) -> N
 
 def random_valid_ops(rng: Random) -> list[Any]:
     """Generate a linearizable queue history with some lost responses, drained at the end."""
-    parts, items, number = [], list[list[int]](), 0
+    parts = []
+    items = list[list[int]]()
+    number = 0
     for step in range(rng.randrange(4, 40)):
         time = 10 * step
-        start, end = time - rng.randrange(1, 60), time + rng.randrange(1, 60)
-        is_indeterminate, has_item = rng.random() < 0.15, True
+        start = time - rng.randrange(1, 60)
+        end = time + rng.randrange(1, 60)
+        is_indeterminate = rng.random() < 0.15
+        has_item = True
         if rng.random() < 0.5:
             if not is_indeterminate or rng.random() < 0.5:
                 items.append([number, 100 + step])
                 number += rng.randrange(1, 3)
             item = items[-1] if items else [0, 0]
             completion = ("info", 100 + step) if is_indeterminate else ("ok", item)
-            f, invoked = "put", 100 + step
+            f = "put"
+            invoked = 100 + step
         else:
-            f, invoked = "take", None
+            f = "take"
+            invoked = None
             has_item = bool(items)
             item = items[0] if items else [0, 0]
             if items and (not is_indeterminate or rng.random() < 0.5):

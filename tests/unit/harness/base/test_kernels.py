@@ -65,8 +65,10 @@ def test_signal_handler_interrupts_a_long_kernel_call() -> None:
     def interrupt(*_: object) -> None:
         raise TimeoutError
 
-    order, offsets = np.array([0] * 1_000_000 + [2], np.int32), np.array([0, 1, 1, 2, 2], np.int32)
-    clocks, changed = np.zeros((2, 4, 10_000), np.int32), np.zeros((2, 4), np.int8)
+    order = np.array([0] * 1_000_000 + [2], np.int32)
+    offsets = np.array([0, 1, 1, 2, 2], np.int32)
+    clocks = np.zeros((2, 4, 10_000), np.int32)
+    changed = np.zeros((2, 4), np.int8)
     clocks[0, 2] = changed[0, 0] = changed[0, 2] = 1
     old_handler = signal.signal(signal.SIGVTALRM, interrupt)
     try:

@@ -54,7 +54,8 @@ class FakeInnerClient:
 
     def on_timer(self, name: str, now: int) -> Iterable[Effect]:
         assert name == "post"
-        timed_out, self.open = self.open, []
+        timed_out = self.open
+        self.open = []
         return [CompleteOp(info(op, "timeout")) for op in timed_out]
 
 

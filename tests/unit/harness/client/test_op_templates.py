@@ -19,7 +19,8 @@ def parse_operations(config: Any) -> dict[str, OperationTemplate]:
 
 
 def test_values_are_named_and_generated_in_plan_order() -> None:
-    path, body = {"post": "/{unique}/{1..2}"}, {"json": {"id": "{unique}"}}
+    path = {"post": "/{unique}/{1..2}"}
+    body = {"json": {"id": "{unique}"}}
     assert list(parse_operations({"a": path | body})["a"].expressions) == ["unique", "_1_2"]
     assert list(parse_operations({"a": body | path})["a"].expressions) == ["id", "_1_2"]
 

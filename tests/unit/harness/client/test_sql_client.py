@@ -47,7 +47,9 @@ class FakeSqlConnection:
     node = "n1"
 
     def __init__(self, result: Any = 1, fail_at: str = "never") -> None:
-        self.result, self.fail_at, self.sent = result, fail_at, list[Any]()
+        self.result = result
+        self.fail_at = fail_at
+        self.sent = list[Any]()
         self.rows_affected: int | None = None
         self.columns: Sequence[Any] = ()
 
@@ -72,8 +74,11 @@ def run_op(op: Op, connection: FakeSqlConnection) -> Any:
 
 
 NODE_ADDRESS = NodeAddress("n1", "127.0.0.1", {"client": 1})
-READ, WRITE, DEQUEUE = invoke("read", key=3), invoke("write", 7, key=3), invoke("dequeue", key=1)
-CAS, ACQUIRE = invoke("cas", (7, 8), key=3), invoke("acquire", key=3)
+READ = invoke("read", key=3)
+WRITE = invoke("write", 7, key=3)
+DEQUEUE = invoke("dequeue", key=1)
+CAS = invoke("cas", (7, 8), key=3)
+ACQUIRE = invoke("acquire", key=3)
 TRANSFER = invoke("transfer", {"from": 1, "to": 2, "amount": 5})
 
 

@@ -24,7 +24,9 @@ class FailingSqlConnection:
     columns: Sequence[Any] = ()
 
     def __init__(self, fail_at: str = "never", code: str | None = None) -> None:
-        self.fail_at, self.code, self.statements = fail_at, code, list[str]()
+        self.fail_at = fail_at
+        self.code = code
+        self.statements = list[str]()
 
     async def execute(self, statement: str, *values: str) -> Sequence[Any]:
         self.statements.append(statement.split()[0])
@@ -94,9 +96,7 @@ def test_classifies_definite_galera_errors() -> None:
 
 
 def test_percent_sign_in_setup_statement_is_escaped() -> None:
-    database, connection = (
-        galera.GaleraSystem(options=MariaDbOptions(setup=("select(5%2)",))),
-        FailingSqlConnection(),
-    )
+    database = galera.GaleraSystem(options=MariaDbOptions(setup=("select(5%2)",)))
+    connection = FailingSqlConnection()
     asyncio.run(database.run_setup(connection))
     assert connection.statements[-1] == "select(5%%2)"

@@ -73,8 +73,10 @@ def run_op(protocol: Any, op: Op, responses: Mapping[str, str]) -> Any:
     return asyncio.run(main())
 
 
-READ, WRITE = invoke("read", key=3), invoke("write", 7, key=3)
-GET, SET = "get k3\r\n", "set k3 0 0 1\r\n7\r\n"
+READ = invoke("read", key=3)
+WRITE = invoke("write", 7, key=3)
+GET = "get k3\r\n"
+SET = "set k3 0 0 1\r\n7\r\n"
 
 
 def test_values_are_read_by_their_length() -> None:

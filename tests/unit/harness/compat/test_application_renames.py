@@ -24,7 +24,8 @@ def parse_text(directory: Path, text: str, *overrides: str, **environ: str) -> P
 
 
 def assert_equivalent(directory: Path, old: str, new: str, *overrides: str) -> None:
-    expected, translated = parse_text(directory, new), parse_text(directory, old, *overrides)
+    expected = parse_text(directory, new)
+    translated = parse_text(directory, old, *overrides)
     assert translated.require_valid() == expected.require_valid()
     assert translated.deprecations and not expected.deprecations
 
@@ -161,7 +162,8 @@ def test_old_queries_are_translated(
 
 @pytest.mark.parametrize("name", ["name", "always", "python", "v1.2 works"])
 def test_any_sentence_becomes_the_name(tmp_path: Path, name: str) -> None:
-    old, new = {name: {"python": "a:b"}}, {"name": name, "python": "a:b"}
+    old = {name: {"python": "a:b"}}
+    new = {"name": name, "python": "a:b"}
     assert_equivalent(tmp_path, with_property(old), with_property(new))
 
 

@@ -24,7 +24,8 @@ def kill_on(trigger: str) -> str:
 
 @pytest.mark.parametrize("system", RENAMED_MESSAGES)
 def test_every_old_name_is_accepted_with_a_warning(system: str, tmp_path: Path) -> None:
-    messages, records = RENAMED_MESSAGES[system], RENAMED_RECORDS[system]
+    messages = RENAMED_MESSAGES[system]
+    records = RENAMED_RECORDS[system]
     times = ", ".join(f"{old}: 1ms" for old in messages)
     events = [f"{{{verb}: {old.title()}}}" for verb in ("sends", "receives") for old in messages]
     events += [f"{{persists: {old.title()}}}" for old in records]

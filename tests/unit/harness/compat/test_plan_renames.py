@@ -278,7 +278,11 @@ def test_replacing_database_options_discards_their_old_keys(changes: list[str], 
 def test_own_setting_of_a_program_takes_precedence_over_a_renamed_option(name: str) -> None:
     system = f"system: {{command: [a], files: {{c: {name}=5}}}}"
     plan = read_plan_text(f"{system}\nworkload: register\ntune: {{{name}: 7}}")
-    options, defaults = plan.system.options, lambda _: {"startup_timeout": "30s"}
+    options = plan.system.options
+
+    def defaults(_):
+        return {"startup_timeout": "30s"}
+
     assert find_settings("program", options, defaults)[name] == 5
     changed = override_settings("program", options, defaults, plan.overrides)
     assert changed == {**options, "files": {"c": f"{name}=7"}}

@@ -14,7 +14,9 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, fail, info, invoke, ok
 
-READ, WRITE, CAS = invoke("read"), invoke("write", 1), invoke("cas", (1, 2))
+READ = invoke("read")
+WRITE = invoke("write", 1)
+CAS = invoke("cas", (1, 2))
 
 
 def invoked_fs(history: list[Op]) -> list[str]:

@@ -10,7 +10,8 @@ from weaklink.harness.contracts.driver import InjectCommand, InvokeCommand, Stop
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, fail, info, invoke, ok
 
-READ, WRITE = invoke("read"), invoke("write", 5)
+READ = invoke("read")
+WRITE = invoke("write", 5)
 
 
 def start_interpreter(source, concurrency=2):

@@ -32,7 +32,8 @@ PLAN = {
 
 def run_invocations(**changes: Any) -> list[Op]:
     """Run the plan, and return the invocations that precede the final reads."""
-    test, ops = build.assemble_test(load_plan({**PLAN, **changes})), list[Op]()
+    test = build.assemble_test(load_plan({**PLAN, **changes}))
+    ops = list[Op]()
     test.driver.drive(
         test.driver_config, Interpreter(test.generator, 10, ops.append), lambda status: None
     )

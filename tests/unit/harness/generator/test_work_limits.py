@@ -20,7 +20,8 @@ def count_attempted_reads(timeout: int, served: Collection[int]) -> int:
     reads = [invoke("read", key=number) for number in range(1, 101)]
     source = gen.clients(until_outage(timeout, lambda op: op.type == OK, reads))
     interpreter = Interpreter(source, 2, lambda op: None)
-    commands, count = deque(interpreter.start(0)), 0
+    commands = deque(interpreter.start(0))
+    count = 0
     while isinstance(command := commands.popleft(), InvokeCommand):
         count += 1
         completion = replace(command.op, type=OK if count in served else FAIL)

@@ -74,7 +74,9 @@ def test_terminal_control_characters_are_escaped() -> None:
 
 
 def test_operation_labels() -> None:
-    write, read, cas = invoke("write", 7), invoke("read"), invoke("cas", (3, 5))
+    write = invoke("write", 7)
+    read = invoke("read")
+    cas = invoke("cas", (3, 5))
     rejected = fail(cas, "precondition-failed", observed=4)
     labels = [
         format_call_label(Call(write, ok(write, 7))),
@@ -102,7 +104,7 @@ def test_transaction_labels_list_micro_operations() -> None:
         ),
         format_call_label(Call(invocation, info(invocation, "timeout"))),
         format_call_label(Call(invocation, fail(invocation, "aborted"))),
-        format_call_label(Call(long, ok(long, [["r", "y", [*range(30)]]] * 4))),
+        format_call_label(Call(long, ok(long, [["r", "y", list(range(30))]] * 4))),
     ]
     assert labels == [
         "append x 3, r y [1, 2] ✓", "append x 3, r y ?", "append x 3, r y ✗ aborted",

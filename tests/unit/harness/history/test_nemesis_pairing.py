@@ -18,7 +18,8 @@ from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
 def interleave_kills(rng: Random) -> tuple[list[Op], list[int]]:
     """Return a history of three `kill` packages, and the true partner of each event."""
     read = invoke("read", process=0, time=0)
-    ops, partners = [read, Op(1, 1, 0, "ok", "read")], [1, 0]
+    ops = [read, Op(1, 1, 0, "ok", "read")]
+    partners = [1, 0]
     pending: dict[str, int] = {}
     for i in range(2, 40):
         package = rng.choice(["kill", "kill-2", "kill-3"])

@@ -63,7 +63,8 @@ FAMILIES = {
 
 # Sequential operations, as (f, argument, result) with an optional key. In each of these histories,
 # the verdict depends on whether A equals B.
-A, B = "<A>", "<B>"
+A = "<A>"
+B = "<B>"
 Script = list[tuple[Any, ...]]
 
 
@@ -185,7 +186,8 @@ def write_spans(rows: list[dict[str, str]]) -> str:
 
 def load_script(script: Script, variant: str, a: str, b: str, is_columnar: bool = False) -> Any:
     format, _, columns = variant.partition(" ")
-    text, has_keys = write_history(script, format, a, b), len(script[0]) > 3
+    text = write_history(script, format, a, b)
+    has_keys = len(script[0]) > 3
     return load_text(text, format, is_columnar=is_columnar, split_key=has_keys, columns=columns)
 
 

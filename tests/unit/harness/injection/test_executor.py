@@ -20,7 +20,8 @@ class ManualDriver:
     """Applies each action only when the test says so. Each takes one unit of time."""
 
     def __init__(self, seed: int = 0, **faults: str) -> None:
-        self.cluster, self.now = FakeFaultCluster(5), 0
+        self.cluster = FakeFaultCluster(5)
+        self.now = 0
         self.in_progress: list[tuple[Action, ResultCallback]] = []
         self.reports: dict[str, Any] = {}  # The latest one of each package.
         packages = [make_fault_package(fault, name) for name, fault in faults.items()]

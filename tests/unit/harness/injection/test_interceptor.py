@@ -249,10 +249,8 @@ def test_occurrence_and_count_select_consecutive_requests(connection: FakeConnec
 
 
 def test_persistent_error_spreads_to_the_link_until_it_ends(connection: FakeConnection) -> None:
-    tag, other = (
-        add_step_fault(connection, "persistent-error", error="503"),
-        GET.replace(b"/a", b"/b"),
-    )
+    tag = add_step_fault(connection, "persistent-error", error="503")
+    other = GET.replace(b"/a", b"/b")
     assert not connection.interceptor.persistent_error
     assert list_deliveries(connection, [other, GET, other, GET]) == [True, False, False, False]
     assert connection.interceptor.persistent_error == "503"
@@ -295,7 +293,8 @@ def test_crash_hides_everything_until_its_rule_is_removed(connection: FakeConnec
 
 
 def test_fragments_split_a_character_and_add_up_to_the_reply() -> None:
-    connection, reply = FakeConnection(), OK.replace(b"2\r", b"5\r") + "é!".encode()
+    connection = FakeConnection()
+    reply = OK.replace(b"2\r", b"5\r") + "é!".encode()
     add_step_fault(connection, "fragment-reply")
     assert connection.talk(GET, reply) == Forwarding(GET)
     prefixes = []
@@ -323,7 +322,8 @@ def test_positions_restart_with_each_client_operation() -> None:
 
 
 def test_empty_replies_to_a_write_are_a_separate_step() -> None:
-    connection, poll = FakeConnection(), b"*2\r\n$4\r\nLPOP\r\n$4\r\njobs\r\n"
+    connection = FakeConnection()
+    poll = b"*2\r\n$4\r\nLPOP\r\n$4\r\njobs\r\n"
     connection.faults.start_recording([])
     connection.talk(poll, b"$-1\r\n", poll, b"$-1\r\n", poll, b"$1\r\n7\r\n")
     requests = [(it.occurrence, it.is_waiting) for it in connection.affected if not it.is_reply]

@@ -15,7 +15,8 @@ from weaklink.nemesis.membership import make_remove_action
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 VIEW = ClusterView(NODES, (), frozenset(NODES), frozenset(), {})
-APPLIED, TIMED_OUT = ActionResult(True), ActionResult(False, "timeout", {"type": "info"})
+APPLIED = ActionResult(True)
+TIMED_OUT = ActionResult(False, "timeout", {"type": "info"})
 
 
 def try_action(guard: QuorumGuard, action: Action, result: ActionResult = APPLIED) -> bool:
@@ -35,12 +36,14 @@ def is_recoverable(wiped: set[str], leaving: set[str]) -> bool:
 
 def test_guard_agrees_with_enumeration_of_possible_configurations(seeds: Seeds) -> None:
     for seed in seeds(100):
-        rng, guard = Random(seed), QuorumGuard({}, demotes_wiped_members=True)
+        rng = Random(seed)
+        guard = QuorumGuard({}, demotes_wiped_members=True)
         wiped: set[str] = set()
         leaving: set[str] = set()
         for node in rng.choices(NODES, k=8):
             if rng.random() < 0.5:
-                is_allowed, after = try_action(guard, WipeNode(node)), (wiped | {node}, leaving)
+                is_allowed = try_action(guard, WipeNode(node))
+                after = (wiped | {node}, leaving)
             else:
                 is_allowed = try_action(guard, make_remove_action(node), TIMED_OUT)
                 after = wiped, leaving | {node}

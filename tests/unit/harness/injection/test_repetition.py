@@ -77,7 +77,8 @@ def test_sender_gets_its_reply_only_if_the_copy_cannot_contradict_it(
 
 def test_pipelined_neighbors_are_not_repeated() -> None:
     connection = connect(make_fault(StepEffect.REPEAT, only_repeatable=True))
-    put, replies = POST.replace(b"POST", b"PUT"), reply(201) + reply(200) + reply(202)
+    put = POST.replace(b"POST", b"PUT")
+    replies = reply(201) + reply(200) + reply(202)
     assert connection.talk(POST + put + POST, replies).to_client == reply(201)
     assert connection.copies[0].on_connect() == put
     connection.copies[0].on_data(reply(200))
@@ -94,7 +95,8 @@ def test_endless_replies_end_with_the_fault() -> None:
 
 
 def test_writes_wait_for_each_other_only_during_a_concurrent_repeat() -> None:
-    connection, other = connect(make_fault(StepEffect.REPEAT_CONCURRENTLY)), FakeConnection()
+    connection = connect(make_fault(StepEffect.REPEAT_CONCURRENTLY))
+    other = FakeConnection()
     other.interceptor = Interceptor(("api", "store"), connection.faults, other)
     connection.talk(POST)
     connection.copies[0].on_connect()

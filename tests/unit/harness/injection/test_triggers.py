@@ -113,7 +113,8 @@ def test_power_failure_on_persist_precedes_the_sync():
 
 def test_trigger_that_never_fires_changes_nothing():
     never = {"fault": "kill", "trigger": {"sends": "TimeoutNow"}, "duration": "1s"}
-    with_fault, without_fault = run_history(make_plan(never)), run_history(make_plan())
+    with_fault = run_history(make_plan(never))
+    without_fault = run_history(make_plan())
     assert not kill_events(with_fault)
     end = make_plan().time_limit  # After it, any fault adds the requests that show recovery.
     assert [op.value for op in client_ops(with_fault) if op.time < end] == [

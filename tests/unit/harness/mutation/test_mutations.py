@@ -54,7 +54,8 @@ class InMemoryStore:
         self.holders: dict[Any, Any] = {}
         self.accounts = dict.fromkeys("01234567", 10)
         self.token = 0
-        self.is_bank, self.position = name == "program bank", 0
+        self.is_bank = name == "program bank"
+        self.position = 0
         self.is_counter = name == "program counter"
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
@@ -142,7 +143,8 @@ def failed_checks_in_memory(
     workload = build_workload(factory, nodes=("n1",), rng=Random(seed), **options)
     if is_program:
         workload = workload.for_system(frozenset(dir(InMemoryStore)))
-    store, clients = InMemoryStore(name), dict[Any, MutatingClient]()
+    store = InMemoryStore(name)
+    clients = dict[Any, MutatingClient]()
 
     def respond(op: Op, rng: Random) -> Op:
         if op.process not in clients:
@@ -274,7 +276,8 @@ def test_permitted_or_inapplicable_mutation_fails_no_check(
 
 
 def test_fractured_read_hides_only_the_last_element_of_a_list() -> None:
-    op, writes = invoke("txn"), {"x": ("append", 1, None), "y": ("append", 2, None)}
+    op = invoke("txn")
+    writes = {"x": ("append", 1, None), "y": ("append", 2, None)}
     x = ["r", "x", [1, 3]]
     assert _fracture_read(op, [x, ["r", "y", [2]]], writes) == [x, ["r", "y", []]]
     assert _fracture_read(op, [x, ["r", "y", [2, 4]]], writes) is None

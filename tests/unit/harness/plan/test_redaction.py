@@ -62,7 +62,7 @@ recovery_time: 100ms
 
 
 def plan_secrets(system: str, **environ: str) -> SecretRedactor:
-    Path("p.yaml").write_text(f"system: {system}\nworkload: register\nsecrets: {[*environ]}\n")
+    Path("p.yaml").write_text(f"system: {system}\nworkload: register\nsecrets: {list(environ)}\n")
     return SecretRedactor(read_plan(Path("p.yaml"), environ=environ))
 
 
@@ -147,8 +147,10 @@ def test_truncated_text_leaks_no_fragment_of_a_secret() -> None:
 
 def test_json_escapes_of_other_languages_are_redacted() -> None:
     secrets = plan_secrets("{command: [app, '${X}']}", X="a&b+c/d=")
-    go, gson = r"a\u0026b+c/d=", r"a\u0026b+c/d\u003d"
-    dotnet, php = r"a\u0026b\u002Bc/d=", r"a&b+c\/d="
+    go = r"a\u0026b+c/d="
+    gson = r"a\u0026b+c/d\u003d"
+    dotnet = r"a\u0026b\u002Bc/d="
+    php = r"a&b+c\/d="
     assert secrets.redact([go, gson, dotnet, php]) == ["${X}"] * 4
 
 
@@ -171,7 +173,8 @@ nemesis:
 @pytest.mark.parametrize("gap", [1, 255, 256, 257, 100_000])
 @pytest.mark.parametrize("margin", [0, 5000])
 def test_secrets_between_runs_of_zeros_are_masked_in_place(gap: int, margin: int) -> None:
-    secrets, cookie = plan_secrets("{command: [app, '${X}']}", X=TOKEN), "Zk81hQp3Lm92xTr7Vb"
+    secrets = plan_secrets("{command: [app, '${X}']}", X=TOKEN)
+    cookie = "Zk81hQp3Lm92xTr7Vb"
     secrets.add_captured(cookie)
 
     def make_file(*parts: str) -> bytes:

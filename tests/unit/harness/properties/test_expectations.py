@@ -26,7 +26,8 @@ from weaklink.harness.properties.result_shapes import find_matching_path
 from weaklink.harness.properties.syntax import QueryProperty, parse_properties
 
 EACH = {"contains_each": "{order.id}"}
-NOTHING, NOT_FOUND = QueryAnswer(), QueryAnswer(not_found=True)
+NOTHING = QueryAnswer()
+NOT_FOUND = QueryAnswer(not_found=True)
 ASKED = 10
 
 
@@ -199,7 +200,7 @@ def test_count_is_between_acknowledged_and_possible_operations(
 )
 def test_suggested_path_selects_the_expected_values(document: Any) -> None:
     path = find_matching_path(document, [7, 8], wants_list=True)
-    assert path and [*map(int, select_path(document, path))] == [7, 8]
+    assert path and list(map(int, select_path(document, path))) == [7, 8]
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.harness.runner.building.build import load_built_plan
 
-FALSE, QUESTION = "assertion-failed", "incomparable"
+FALSE = "assertion-failed"
+QUESTION = "incomparable"
 GET = {"get": "/{id=unique}", "value_path": "id", "expect": "{id}"}
 REDIS = {"redis": ["GET", "{id=unique}"], "expect": "{id}"}
 

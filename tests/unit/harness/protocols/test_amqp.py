@@ -45,7 +45,9 @@ def prepare(*chunks: Chunk) -> Transcript:
     transcript = Transcript(lambda it: "".join(it.errors) if "bad" in it.label else "")
     transcript.feed([(True, b"AMQP\x00\x00\x09\x01"), *chunks])
     assert transcript.connection.decoder
-    transcript.events, transcript.to_client, transcript.to_server = [], bytearray(), bytearray()
+    transcript.events = []
+    transcript.to_client = bytearray()
+    transcript.to_server = bytearray()
     return transcript
 
 
@@ -114,7 +116,8 @@ def test_client_sees_exactly_the_enqueued_messages_confirmed(seeds: Seeds) -> No
         assert transcript.to_server == publish("good")[1] * keys.count("good")
         pending = list(range(1, keys.count("good") + 1))
         while pending:
-            last, multiple = rng.choice(pending), rng.random() < 0.5
+            last = rng.choice(pending)
+            multiple = rng.random() < 0.5
             pending = [tag for tag in pending if tag > last or (tag < last and not multiple)]
             transcript.feed([server(Basic.Ack(last, multiple))])
         outcomes: dict[int, str] = {}

@@ -66,7 +66,8 @@ def test_graphql_call_is_labeled_by_its_operation(body: object, operation: str, 
 
 def generate_message(sender: h11.Connection, method: str, status: int, rng: Random) -> bytes:
     pieces = rng.choices(BODY_PIECES, k=rng.randrange(4))
-    chunked, length = ("Transfer-Encoding", "chunked"), str(sum(map(len, pieces)))
+    chunked = ("Transfer-Encoding", "chunked")
+    length = str(sum(map(len, pieces)))
     framing = rng.choice([chunked, ("content-LENGTH", length)])
     content_type = "Content-Type", rng.choice(["application/json", "text/plain"])
     headers = rng.sample([("Host", "x"), ("X-Content-Length", "1"), content_type, framing], k=4)
@@ -82,7 +83,9 @@ def generate_message(sender: h11.Connection, method: str, status: int, rng: Rand
 
 @pytest.mark.parametrize("max_size", [1, 5, 50, 10_000])
 def test_pipelined_messages_have_the_boundaries_that_h11_gave_them(max_size: int) -> None:
-    rng, transcript, exchanges = Random(max_size), Transcript(), []
+    rng = Random(max_size)
+    transcript = Transcript()
+    exchanges = []
 
     def send(data: bytes, *, is_from_client: bool) -> None:
         while data:
@@ -91,7 +94,8 @@ def test_pipelined_messages_have_the_boundaries_that_h11_gave_them(max_size: int
             data = data[size:]
 
     for _ in range(60):
-        method, status = rng.choice(["GET", "HEAD", "POST"]), rng.choice([200, 204, 304, 500])
+        method = rng.choice(["GET", "HEAD", "POST"])
+        status = rng.choice([200, 204, 304, 500])
         request = generate_message(h11.Connection(h11.CLIENT), method, 0, rng)
         server = h11.Connection(h11.SERVER)
         server.receive_data(request)
@@ -102,7 +106,8 @@ def test_pipelined_messages_have_the_boundaries_that_h11_gave_them(max_size: int
     assert transcript.to_server == requests
     assert transcript.labels == [exchange[0] for exchange in exchanges]
     for label, code, _, response in exchanges:
-        transcript.events, transcript.to_client = [], bytearray()
+        transcript.events = []
+        transcript.to_client = bytearray()
         send(response[:-1], is_from_client=False)
         assert ("end", label) not in transcript.events
         send(response[-1:], is_from_client=False)

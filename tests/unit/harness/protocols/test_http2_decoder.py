@@ -36,13 +36,15 @@ class Peers:
         return stream_id, headers
 
     def transfer_some(self) -> bool:
-        is_active, transcript = False, self.transcript
+        is_active = False
+        transcript = self.transcript
         for peer, inbox in (self.client, transcript.to_client), (self.server, transcript.to_server):
             self.received += peer.receive_data(bytes(inbox))
             inbox.clear()
             if data := self.in_flight[peer] + peer.data_to_send():
                 size = self.rng.choice([1, 10, 100, 10_000])
-                is_active, self.in_flight[peer] = True, data[size:]
+                is_active = True
+                self.in_flight[peer] = data[size:]
                 transcript.feed([(peer is self.client, data[:size])])
         return is_active
 
@@ -51,7 +53,8 @@ class Peers:
         while self.transfer_some():
             pass
         assert not self.transcript.connection.stop_reason
-        reported, self.transcript.events = self.transcript.events, []
+        reported = self.transcript.events
+        self.transcript.events = []
         return reported
 
     def find_headers(self, event_type: Any) -> dict[int, list[tuple[str, str]]]:
@@ -62,7 +65,9 @@ class Peers:
 @pytest.mark.parametrize("seed", range(4))
 def test_injected_errors_keep_tables_and_windows_consistent(seed: int, table_size: int) -> None:
     peers = Peers(rng := Random(seed))
-    requests, responses, errors = {}, dict[int, list[tuple[str, str]]](), {}
+    requests = {}
+    responses = dict[int, list[tuple[str, str]]]()
+    errors = {}
     for index in range(30):
         if index == 10:
             peers.transfer_all()
@@ -99,10 +104,10 @@ def test_injected_response_waits_for_an_upload_but_not_for_a_stream() -> None:
     upload, _ = peers.open("/fail/503", ("content-length", "1"))
     stream, _ = peers.open("/fail/503")
     peers.transfer_all()
-    assert [*peers.find_headers(events.ResponseReceived)] == [stream]
+    assert list(peers.find_headers(events.ResponseReceived)) == [stream]
     peers.client.send_data(upload, b"x", end_stream=True)
     peers.transfer_all()
-    assert [*peers.find_headers(events.ResponseReceived)] == [stream, upload]
+    assert list(peers.find_headers(events.ResponseReceived)) == [stream, upload]
     assert [it.stream_id for it in peers.received if isinstance(it, events.StreamReset)] == [stream]
 
 
@@ -115,7 +120,9 @@ def test_headers_larger_than_a_frame_arrive_after_an_injected_error() -> None:
 
 
 def test_grpc_reply_starts_with_its_first_message_or_its_status() -> None:
-    peers, watch, pay = Peers(Random(0)), "/shop.v1beta1.Shop/Watch", "/shop.Shop/PayV2"
+    peers = Peers(Random(0))
+    watch = "/shop.v1beta1.Shop/Watch"
+    pay = "/shop.Shop/PayV2"
     for path in (watch, pay, "/grpc.health.v1.Health/Check"):
         peers.open(path, GRPC)
     assert [event[2] for event in peers.transfer_all()] == ["write", "write", "setup"]
@@ -132,7 +139,8 @@ def test_grpc_reply_starts_with_its_first_message_or_its_status() -> None:
 
 
 def test_hints_and_pushed_responses_are_not_replies() -> None:
-    peers, label = Peers(Random(0)), "POST /orders/*"
+    peers = Peers(Random(0))
+    label = "POST /orders/*"
     _, headers = peers.open("/orders/17?token=a")
     assert peers.transfer_all() == [("request", label, "write")]
     peers.server.send_headers(1, [(":status", "103")])

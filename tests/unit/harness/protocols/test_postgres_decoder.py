@@ -4,8 +4,11 @@ import pytest
 
 from tests.support.conversations import Transcript
 
-STARTUP, SSL_REQUEST = b"\0\0\0\x08\0\x03\0\0", b"\0\0\0\x08\x04\xd2\x16\x2f"
-IDLE, IN_TRANSACTION, NULL = b"Z\0\0\0\5I", b"Z\0\0\0\5T", b"\xff" * 4
+STARTUP = b"\0\0\0\x08\0\x03\0\0"
+SSL_REQUEST = b"\0\0\0\x08\x04\xd2\x16\x2f"
+IDLE = b"Z\0\0\0\5I"
+IN_TRANSACTION = b"Z\0\0\0\5T"
+NULL = b"\xff" * 4
 BOUND = b"1\0\0\0\x042\0\0\0\x04"  # ParseComplete and BindComplete.
 
 

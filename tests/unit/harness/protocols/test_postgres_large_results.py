@@ -14,7 +14,8 @@ def message(kind: bytes, body: bytes) -> bytes:
 @pytest.mark.parametrize("chunk_size", [777, 9001, 1 << 20])
 @pytest.mark.parametrize("max_row_size", [20, 3000])
 def test_reply_ends_after_rows_that_resemble_its_end(chunk_size: int, max_row_size: int) -> None:
-    rng, ready = Random(0), message(b"Z", b"I")
+    rng = Random(0)
+    ready = message(b"Z", b"I")
     end = message(b"C", b"SELECT 2000\0") + ready
     rows = b"".join(message(b"D", (end * 200)[: rng.randint(2, max_row_size)]) for _ in range(2000))
     transcript = Transcript().feed([(True, message(b"", b"\0\3\0\0\0")), (False, ready)])

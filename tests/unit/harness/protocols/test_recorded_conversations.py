@@ -22,7 +22,8 @@ def load_recordings(protocol: str) -> list[list[Chunk]]:
 
 def split_again(chunks: Sequence[Chunk], max_size: int, rng: Random) -> Iterator[Chunk]:
     for side, group in itertools.groupby(chunks, key=lambda chunk: chunk[0]):
-        data, start = b"".join(chunk[1] for chunk in group), 0
+        data = b"".join(chunk[1] for chunk in group)
+        start = 0
         while start < len(data):
             yield side, data[start : (start := start + rng.randint(1, max_size))]
 
@@ -32,7 +33,8 @@ def mutate(chunks: Sequence[Chunk], rng: Random) -> list[Chunk]:
     for _ in range(rng.randint(1, 3)):
         index = rng.randrange(len(mutated))
         side, data = mutated[index]
-        at, size = rng.randrange(min(len(data), rng.choice([16, 1 << 20]))), rng.choice([1, 4, 20])
+        at = rng.randrange(min(len(data), rng.choice([16, 1 << 20])))
+        size = rng.choice([1, 4, 20])
         patch = rng.choice(
             [rng.randbytes(size), b"\xff" * size, bytes(size), b"9" * size, b"-", b"", data]
         )
@@ -70,6 +72,7 @@ def test_chunking_changes_no_event(protocol: str) -> None:
     [100, pytest.param(1_000, marks=pytest.mark.slow), pytest.param(10_000, marks=NIGHT_ONLY)],
 )
 def test_mutated_conversations_are_forwarded_unchanged(protocol: str, count: int) -> None:
-    rng, recordings = Random(protocol), load_recordings(protocol)
+    rng = Random(protocol)
+    recordings = load_recordings(protocol)
     for _ in range(count):
         assert_forwarded_unchanged(Transcript().feed([*mutate(rng.choice(recordings), rng), *END]))

@@ -87,7 +87,8 @@ def test_deliveries_are_told_from_confirmations_and_replies(tag: bytes) -> None:
 
 @pytest.mark.parametrize("load", ["SCRIPT LOAD {}", "EVAL {} 0"])
 def test_first_argument_is_in_the_label_only_if_the_script_contains_it(load: str) -> None:
-    source, shared = "return(ARGV[1]=='ack')", SharedTable()
+    source = "return(ARGV[1]=='ack')"
+    shared = SharedTable()
     digest = hashlib.sha1(source.encode()).hexdigest()
     Transcript(shared=shared).feed([(True, pipeline(load.format(source)))])
     calls = pipeline(f"EVALSHA {digest} 1 q ack; EVALSHA {digest} 1 q alice")
@@ -97,7 +98,8 @@ def test_first_argument_is_in_the_label_only_if_the_script_contains_it(load: str
 
 
 def test_large_values_are_streamed() -> None:
-    data, transcript = command("MSET", "a", "\n" * 3_000_000, "b", "c"), Transcript()
+    data = command("MSET", "a", "\n" * 3_000_000, "b", "c")
+    transcript = Transcript()
     for is_from_client, output in ((True, transcript.to_server), (False, transcript.to_client)):
         transcript.feed([(is_from_client, data[:100_000]), (is_from_client, data[100_000:-1])])
         assert output == data[:-1]

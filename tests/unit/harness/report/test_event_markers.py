@@ -118,7 +118,8 @@ def watch_history() -> History:
 
 @pytest.mark.parametrize("plot_kind", ["timeline", "anomaly"])
 def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) -> None:
-    history, path = watch_history(), tmp_path / "x.svg"
+    history = watch_history()
+    path = tmp_path / "x.svg"
     if plot_kind == "timeline":
         timeline.plot_timeline(path, history, panels.list_fault_bands(history), [], concurrency=2)
         text = path.read_text()
@@ -143,7 +144,8 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
 
 
 def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
-    history, path = watch_history(), tmp_path / "x.svg"
+    history = watch_history()
+    path = tmp_path / "x.svg"
     edge = DependencyEdge(0, 3, "zxid", "1.7 is before 1.9")
     violation = Anomaly(
         "lost watch: ...", 0, (0, 3), (0, 3), (0, 9 * MS), (edge,), violation_label="lost watch",

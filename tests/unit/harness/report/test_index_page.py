@@ -194,7 +194,7 @@ def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path)
     assert "<h1>1 new, 1 regressed, 1 ongoing, 1 not seen, 1 not run, 1 resolved</h1>" in page
     assert page.index("&lt;jobs&gt; lost") < page.index('id="latest-runs"') < page.index("<table")
     assert "<jobs>" not in page and "2 earlier sessions are omitted" in page
-    for link in {*TableRowParser(page).links} - {"https://example.org/7"}:
+    for link in set(TableRowParser(page).links) - {"https://example.org/7"}:
         assert f'id="{link[1:]}"' in page or (tmp_path / unquote(link)).exists(), link
     runs = next(row for row in TableRowParser(page).rows if row.startswith("Runs"))
     assert runs.split()[1:] == ["5", *["6"] * 13]

@@ -50,10 +50,8 @@ def test_scale_preserves_order_and_minimum_spacing(times: list[int]) -> None:
 
 
 def test_scale_is_linear_when_all_times_are_distinguishable() -> None:
-    even, uneven = (
-        build_time_scale([0, 10, 20, 35], 0, 70),
-        build_time_scale([0, 10, 1_000_000], 0, 70),
-    )
+    even = build_time_scale([0, 10, 20, 35], 0, 70)
+    uneven = build_time_scale([0, 10, 1_000_000], 0, 70)
     assert even.is_linear
     assert [round(even(t), 6) for t in (0, 5, 35)] == [0, 10, 70]
     assert not uneven.is_linear
@@ -190,7 +188,8 @@ def test_failed_and_indeterminate_reads_are_not_plotted(builder: Any) -> None:
     for process, op_type in enumerate((INFO, FAIL), 3):
         builder.add_op(process, "read", None, 2 * MS, 3 * MS, op_type)
     history = builder.build_history()
-    anomaly, calls = builder.build_anomaly(history, core, core[1], [], ""), index_calls(history)
+    anomaly = builder.build_anomaly(history, core, core[1], [], "")
+    calls = index_calls(history)
     selected = select_plot_calls(anomaly, calls, compute_time_window(anomaly, calls))
     assert [call.invoke.process for call in selected] == [0, 2, 1]
 
@@ -201,7 +200,8 @@ def test_no_arrow_runs_behind_a_box(builder: Any) -> None:
         builder.add_op(i, "elements", None, 2 * MS, 3 * MS, result=list(range(100, 140)))
         for i in range(1, dependency_graph.MAX_NODES)
     ]
-    history, area = builder.build_history(), (634.0, 150.0, 986.0, 430.0)
+    history = builder.build_history()
+    area = (634.0, 150.0, 986.0, 430.0)
     for count in range(2, len(reads) + 1):
         edges = [(add, read, "rt", "353 is missing") for read in reads[:count]]
         anomaly = builder.build_anomaly(history, [add, *reads[:count]], reads[0], edges, "")

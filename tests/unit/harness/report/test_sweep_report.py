@@ -153,7 +153,7 @@ def test_table_that_nearly_every_request_writes_ranks_last() -> None:
 def test_findings_of_a_large_request_fit_on_one_screen() -> None:
     tables = tuple(f"table_with_a_long_name_{i}" for i in range(20))
     report = make_report(
-        *(make_result(*map(missing, tables), outcome=it) for it in [*EffectOutcome] * 5)
+        *(make_result(*map(missing, tables), outcome=it) for it in list(EffectOutcome) * 5)
     )
     report = report._replace(requests=[RequestSummary(REQUEST.label, tables, tables, tables, True)])
 
@@ -165,7 +165,8 @@ def test_findings_of_a_large_request_fit_on_one_screen() -> None:
 
 
 def test_junit_skips_only_the_cases_whose_findings_are_all_accepted() -> None:
-    known, worse = make_result(missing("audit")), make_result(missing("audit"), missing("orders"))
+    known = make_result(missing("audit"))
+    worse = make_result(missing("audit"), missing("orders"))
     failed = make_result(missing("audit"), code="unpaid")
     report = make_report(known, worse, failed, accepted=accept_results(known))
     assert [it.tag for it in list_junit_tests(report)] == ["skipped", "failure", "failure"]

@@ -17,7 +17,8 @@ def templates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def render(templates: Path, **settings: Any) -> str:
-    cache, loader = TemplateCache(templates), FileSystemLoader(templates)
+    cache = TemplateCache(templates)
+    loader = FileSystemLoader(templates)
     environment = Environment(loader=loader, bytecode_cache=cache, **settings)
     return environment.get_template("page").render(text="<b>")
 

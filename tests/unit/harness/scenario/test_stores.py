@@ -41,7 +41,7 @@ def compare(
     times = TimeFrame(START.timestamp(), now.timestamp(), now.timestamp() + 5)
     formatter = ValueFormatter(times, lambda text: text.replace("open sesame", "${WORD}"))
     old, new = (
-        TableContents(len(rows), count_rows([(*it.items(),) for it in rows], EMPTY_TABLE))
+        TableContents(len(rows), count_rows([tuple(it.items()) for it in rows], EMPTY_TABLE))
         for rows in (before, after)
     )
     changes = TableComparer("db", "t", formatter, lambda _: False).compare(old, new)
@@ -96,7 +96,8 @@ def test_words_of_long_texts_are_recorded_and_near_times_are_not() -> None:
 
 
 def test_counters_without_a_key_have_deltas() -> None:
-    before, after = [{"id": 1, "n": 5}, {"id": 2, "n": 6}], [{"id": 2, "n": 5}, {"id": 1, "n": 6}]
+    before = [{"id": 1, "n": 5}, {"id": 2, "n": 6}]
+    after = [{"id": 2, "n": 5}, {"id": 1, "n": 6}]
     assert compare(before, after) == [RowChange({"n": 6}, {"n": 5}), RowChange({"n": 5}, {"n": 6})]
 
 

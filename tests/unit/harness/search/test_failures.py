@@ -17,7 +17,8 @@ from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import FAILURES_FILE
 
 PLAN = load_plan({"name": "one", "system": "toy", "workload": "register"})
-LOST, STALE = "toy: linearizable: a write is lost", "toy: linearizable: a read is stale"
+LOST = "toy: linearizable: a write is lost"
+STALE = "toy: linearizable: a read is stale"
 
 
 def make_failed_runs(
@@ -162,10 +163,8 @@ def test_an_unknown_verdict_leaves_no_example(tmp_path: Path) -> None:
 
 
 def test_concurrent_campaigns_lose_no_updates(tmp_path: Path) -> None:
-    first, second = (
-        make_failed_runs(run_dir=write_plan(tmp_path / "one/8/plan.yaml").parent),
-        make_failed_runs(day=2),
-    )
+    first = make_failed_runs(run_dir=write_plan(tmp_path / "one/8/plan.yaml").parent)
+    second = make_failed_runs(day=2)
     for _ in range(2):  # The two campaigns save alternately.
         save_failures({LOST: first}, tmp_path)
         save_failures({LOST: second, STALE: make_failed_runs()}, tmp_path)

@@ -226,7 +226,8 @@ def test_candidate_with_more_faults_or_operations_is_rejected(faults: int, ops: 
         reads = [replace(invoke("read", process=n, time=n), index=n) for n in range(ops)]
         return FailingRun(plan, History(reads), faults)
 
-    first, polls = run(load_plan({"system": "toy", "workload": "register"}), 2, 10), count()
+    first = run(load_plan({"system": "toy", "workload": "register"}), 2, 10)
+    polls = count()
     assert (
         shrink_run(first, lambda plan: run(plan, faults, ops), lambda: next(polls) / 200) is first
     )

@@ -44,7 +44,8 @@ def test_each_call_of_an_operation_that_repeats_a_request_gets_a_fault() -> None
 
 
 def test_second_call_inside_a_transaction_gets_only_errors_and_a_reset() -> None:
-    step, kind = Step("api", "db", "UPDATE accounts"), StepKind.UNCOMMITTED_WRITE
+    step = Step("api", "db", "UPDATE accounts")
+    kind = StepKind.UNCOMMITTED_WRITE
     first = StepEvent(step, kind, 1, protocol="mysql", errors=("deadlock",))
     events = [first, replace(first, occurrence=2, repetition=2)]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
@@ -117,7 +118,9 @@ def test_connection_is_lost_first_where_a_worker_waits_and_once_per_kind(waiting
         words = text.encode().split()
         return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
 
-    connection, nil, one = FakeConnection(), b"$-1\r\n", b":1\r\n"
+    connection = FakeConnection()
+    nil = b"$-1\r\n"
+    one = b":1\r\n"
     connection.talk(encode("PING"), b"+PONG\r\n")
     connection.faults.start_recording([])
     for _ in range(8):
@@ -190,7 +193,7 @@ def test_each_write_can_fail_and_each_call_can_meet_an_outage(
     ]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     effects = [case.faults[0].fault.effect.value for case in cases]
-    assert [*map(effects.count, ("reset", "error", "outage"))] == [2, 2, outages]
+    assert list(map(effects.count, ("reset", "error", "outage"))) == [2, 2, outages]
 
 
 def test_later_page_of_a_read_gets_an_error() -> None:

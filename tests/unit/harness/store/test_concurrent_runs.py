@@ -17,13 +17,14 @@ from weaklink.harness.store.file_ownership import check_run_link
 from weaklink.harness.store.run_directory import create_unique_directory, format_directory_name
 
 STARTED = datetime(2024, 2, 29, tzinfo=UTC)
-SCHEDULES = [*product((False, True), repeat=5)]
+SCHEDULES = list(product((False, True), repeat=5))
 
 
 @contextmanager
 def racing(path: Path, schedule: tuple[bool, ...], *, is_link: bool = False) -> Iterator[None]:
     """Create or remove `path` before each system call on it or below it, as `schedule` says."""
-    states, mkdir = [*schedule], os.mkdir
+    states = list(schedule)
+    mkdir = os.mkdir
 
     def set_existence(exists: bool) -> None:
         if not exists:

@@ -83,7 +83,9 @@ def find_group(results: Path, name: str = LOST) -> FailureGroup:
     return next(group for group in load_triage(results).groups if group.signature == name)
 
 
-FAILS_OFTEN, FAILS_RARELY, NEVER_FAILS = {LOST: 10, PASS: 90}, {LOST: 1, PASS: 99}, {PASS: 100}
+FAILS_OFTEN = {LOST: 10, PASS: 90}
+FAILS_RARELY = {LOST: 1, PASS: 99}
+NEVER_FAILS = {PASS: 100}
 
 
 @pytest.mark.parametrize(
@@ -252,7 +254,8 @@ def test_unreadable_files_are_skipped(tmp_path: Path) -> None:
 
 
 def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
-    results, outside = tmp_path / "results", write_run(tmp_path, 0, plan="mine")
+    results = tmp_path / "results"
+    outside = write_run(tmp_path, 0, plan="mine")
     single_run = write_run(results, -1, plan="b")
     write_campaign(results, 0, {"a": {LOST: 10}, "c": {STALE: 10}})
     example, stale_run = sorted(results.glob("[ac]/*"))
@@ -267,10 +270,10 @@ def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
         if day % 30 == 0:
             prune_old_results(results, hours_after_start(24 * day))
             assert stale_run.exists() == (day < 90)
-    assert len([*results.glob("a/*")]) == 3 + 1  # The last week's runs and the example.
-    assert len([*results.glob("sessions/*")]) == 31 + 1  # The last 90 days and the example's.
+    assert len(list(results.glob("a/*"))) == 3 + 1  # The last week's runs and the example.
+    assert len(list(results.glob("sessions/*"))) == 31 + 1  # The last 90 days and the example's.
     assert example.exists() and single_run.exists() and outside.exists()
-    assert [*json.loads((results / FAILURES_FILE).read_text())] == [LOST]
+    assert list(json.loads((results / FAILURES_FILE).read_text())) == [LOST]
     assert [group.signature for group in load_triage(results).groups] == [LOST]
 
 

@@ -100,10 +100,8 @@ def test_entry_follows_a_label_whose_mask_has_changed(
 
 
 def test_file_survives_a_round_trip_and_is_not_a_plan(tmp_path: Path) -> None:
-    path, odd = (
-        tmp_path / "shop.accepted.yaml",
-        make_result(missing("POST /a/{id}"), missing("010")),
-    )
+    path = tmp_path / "shop.accepted.yaml"
+    odd = make_result(missing("POST /a/{id}"), missing("010"))
     accepted = replace(
         accept_results(KNOWN, odd, reason="${HOME}: $${x} # ü\nno"), ignore=("*.at",)
     )
@@ -129,7 +127,8 @@ def test_each_error_has_its_line(tmp_path: Path) -> None:
 
 
 def test_update_reads_the_shards_of_the_last_sweep_and_keeps_reasons(tmp_path: Path) -> None:
-    plan, path = tmp_path / "shop.yaml", tmp_path / "shop.accepted.yaml"
+    plan = tmp_path / "shop.yaml"
+    path = tmp_path / "shop.accepted.yaml"
     plan.touch()
     with pytest.raises(UserError, match="no sweep"):
         update_accepted_file(str(plan), tmp_path, "new", FindingSelection())
@@ -141,7 +140,8 @@ def test_update_reads_the_shards_of_the_last_sweep_and_keeps_reasons(tmp_path: P
         "3/3": make_result(AUDIT, request="POST /orders/*/pay"),
     }
     for index, (shard, result) in enumerate(shards.items()):
-        file, findings = tmp_path / f"sweeps/{index}/sweep.json", make_report(result).findings
+        file = tmp_path / f"sweeps/{index}/sweep.json"
+        findings = make_report(result).findings
         file.parent.mkdir(parents=True)
         write_json(file, SweepState("", {}, 1, findings=findings, source=str(plan), shard=shard))
         os.utime(file, (index, index))

@@ -85,7 +85,9 @@ def observe(conversations: Sequence[Conversation]) -> ObservedActivity:
         connection.reconnect()
         for request, reply in conversation:
             connection.talk(request, reply)
-    return ObservedActivity((), UndecodedTraffic((*connection.faults.traffic.list_flows(),), True))
+    return ObservedActivity(
+        (), UndecodedTraffic(tuple(connection.faults.traffic.list_flows()), True)
+    )
 
 
 TLS_HELLO = (b"\x16\x03\x01hello", b"\x16\x03\x03")

@@ -20,7 +20,7 @@ def make_model(**services: dict[str, Any]) -> ComposeModel:
 
 def list_problems(service: dict[str, Any]) -> list[str]:
     model = make_model(api=service)
-    return [*isolation.list_problems(model.services["api"], model)]
+    return list(isolation.list_problems(model.services["api"], model))
 
 
 def bind(source: object, **options: Any) -> dict[str, Any]:
@@ -121,7 +121,7 @@ def test_node_keeps_the_names_that_compose_gives_it() -> None:
     db = {"container_name": "box", "hostname": "host", "networks": {"a": {"aliases": ["sql"]}}}
     model = make_model(db=db, api={"links": ["db:store", "other:cache"]})
     aliases = isolation.derive_identity("db", "db2", 2, model).aliases
-    assert {*aliases} == {"db", "box", "host", "sql", "store", "db2", "shop-db-2", "db.shop_a"}
+    assert set(aliases) == {"db", "box", "host", "sql", "store", "db2", "shop-db-2", "db.shop_a"}
 
 
 @pytest.mark.parametrize(
@@ -158,4 +158,4 @@ def test_server_hosts_are_found_in_a_variable(variable: str, hosts: str) -> None
 )
 def test_only_hosts_outside_the_project_are_rejected(host: str, errors: int) -> None:
     variables = {"DSN": f"postgres://{host}/shop"}
-    assert len([*isolation.check_variables("api", variables, {"db"}, ())]) == errors
+    assert len(list(isolation.check_variables("api", variables, {"db"}, ()))) == errors

@@ -184,7 +184,7 @@ def test_variable_may_point_at_the_host_of_a_stub() -> None:
     stub = {"stub": "smtp", "hosts": "SMTP.mailer.io:2525"}
     project = build({"api": api}, services={"mail": stub}).container_project
     assert "smtp.mailer.io" in project.identities["mail1"].aliases
-    assert [*project.ports["mail1"].values()] == [25, 465, 587, 2525]
+    assert list(project.ports["mail1"].values()) == [25, 465, 587, 2525]
 
 
 @pytest.mark.parametrize(

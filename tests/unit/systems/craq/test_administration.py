@@ -94,7 +94,8 @@ def test_removing_and_adding_a_spare_keeps_chain_lengths() -> None:
 def test_manager_fences_removed_node_like_a_failed_one() -> None:
     fixture = steady_manager()
     send_admin_request(fixture, "remove-node", "n1")
-    version, last_lease_time = fixture.manager.layout.version, fixture.last_lease_time["n1"]
+    version = fixture.manager.layout.version
+    last_lease_time = fixture.last_lease_time["n1"]
     fixture.run(2 * SECOND, *ALL_NODES)
     assert fixture.config.nodes == ("n2", "n3")
     assert (

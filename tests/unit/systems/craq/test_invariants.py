@@ -217,7 +217,8 @@ def make_entry(seq: int, key: Any = None, move: Any = None, writes: Any = ()) ->
 
 def check_slot_ownership(*entries: tuple[int, ChainEntry]) -> SlotOwnershipChecker:
     """Commit each `(chain, entry)` pair, and return the checker that observed the commits."""
-    invariants, committed = SlotOwnershipChecker(2), {0: VersionedStore(), 1: VersionedStore()}
+    invariants = SlotOwnershipChecker(2)
+    committed = {0: VersionedStore(), 1: VersionedStore()}
     for chain, entry in entries:
         invariants.on_commit(chain, entry, committed[chain].log)
         committed[chain].append(entry)

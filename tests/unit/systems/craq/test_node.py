@@ -422,7 +422,8 @@ def test_tail_without_a_lease_commits_nothing_until_it_has_one_again() -> None:
 def test_lease_starts_when_it_was_requested() -> None:
     chain = ManualChain()
     node = chain["n2"]
-    sent, chain.now = chain.now + 10 * MS, chain.now + 400 * MS
+    sent = chain.now + 10 * MS
+    chain.now = chain.now + 400 * MS
     chain.deliver("n2", _make_grant(chain, "n2", sent), "m1")
     assert node.lease_expiry == sent + 600 * MS
 

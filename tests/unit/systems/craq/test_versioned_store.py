@@ -13,7 +13,8 @@ from weaklink.systems.craq.versioned_store import VersionedStore
 
 
 def make_entry(seq: int, epoch: int = 1, key: str = "k", version: int = 0) -> ChainEntry:
-    value, version = f"{epoch}.{seq}", version or seq
+    value = f"{epoch}.{seq}"
+    version = version or seq
     return ChainEntry(
         seq, epoch, f"c{value}", 1, (VersionedWrite(key, version, value),), value, version
     )
@@ -87,7 +88,8 @@ def test_restored_or_truncated_store_matches_log_replay(
         versions[key] += not is_rejected
         writes = () if is_rejected else (VersionedWrite(key, versions[key], i),)
         log.append(ChainEntry(i + 1, epoch, f"c{client}" if epochs < 2 else "", i, writes))
-    committed, last = min(committed, len(log)), min(last, len(log))
+    committed = min(committed, len(log))
+    last = min(last, len(log))
     restored = VersionedStore()
     restored.restore(log, committed)
     assert store_state(restored) == store_state(replay_log(log, committed))
@@ -127,7 +129,8 @@ def test_rejected_request_changes_no_value_but_is_recorded() -> None:
 
 
 def test_digest_is_independent_of_key_order() -> None:
-    a, b = VersionedStore(), VersionedStore()
+    a = VersionedStore()
+    b = VersionedStore()
     a.extend([make_entry(1, key="x", version=1), make_entry(2, key="y", version=1)])
     b.extend([make_entry(1, key="y", version=1), make_entry(2, key="x", version=1)])
     a.commit(2)

@@ -19,7 +19,7 @@ from weaklink.systems.databases.redis import definite_error_code
 
 
 # "program" and "services" cannot be built without options.
-@pytest.mark.parametrize("name", sorted({*EXTERNAL_SYSTEMS} - {"program", "services", "compose"}))
+@pytest.mark.parametrize("name", sorted(set(EXTERNAL_SYSTEMS) - {"program", "services", "compose"}))
 def test_system_can_be_built_without_its_client_library(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -171,10 +171,8 @@ def test_detects_different_states_after_the_same_entries() -> None:
 
 def test_late_commit_of_entries_compacted_elsewhere_is_no_violation() -> None:
     log = (NOOP, *(put_entry(1, n, n) for n in range(1, 5)))
-    ahead, late = (
-        make_follower("n2", "n1", *log, commit=5),
-        make_follower("n3", "n1", *log[:3], commit=1),
-    )
+    ahead = make_follower("n2", "n1", *log, commit=5)
+    late = make_follower("n3", "n1", *log[:3], commit=1)
     invariants = RaftInvariants()
     invariants.check({"n3": late})
     ahead.raft.compact(5, tuple(ahead.machine.snapshot()))
@@ -240,11 +238,9 @@ def test_detects_use_of_truncated_configuration() -> None:
 
 def test_detects_node_that_forgets_a_counted_vote() -> None:
     """The violation is detected even though the node never casts a second vote."""
-    fresh, voted, forgot_vote = (
-        make_replica("n3"),
-        make_replica("n3", HardState(1, "n1")),
-        make_replica("n3", HardState(1, None)),
-    )
+    fresh = make_replica("n3")
+    voted = make_replica("n3", HardState(1, "n1"))
+    forgot_vote = make_replica("n3", HardState(1, None))
     check_invariants({"n3": fresh}, {"n1": make_candidate("n1", "n3"), "n3": voted}, {"n3": voted})
     with pytest.raises(InvariantViolationError, match="n3 forgot that it voted for n1 in term 1"):
         check_invariants({"n3": fresh}, {"n1": make_candidate("n1", "n3")}, {"n3": forgot_vote})

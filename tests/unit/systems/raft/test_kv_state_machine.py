@@ -75,7 +75,8 @@ def test_duplicate_request_is_applied_once_with_the_same_result() -> None:
     for command in (Extend("k", 1), Add("k", 1), Txn([("append", "k", 1), ("r", "k", None)])):
         machine = KvStateMachine()
         entry: Any = RaftEntry(1, "c1", 1, command)
-        first, second = machine.apply(entry, 5), machine.apply(entry, 6)
+        first = machine.apply(entry, 5)
+        second = machine.apply(entry, 6)
         assert first == second and first is not None and first.position == 5
         assert machine.values["k"] in ([1], 1)
 
@@ -85,7 +86,9 @@ def test_snapshot_is_complete_and_shares_no_mutable_state() -> None:
     machine = KvStateMachine()
     for i in range(200):
         machine.apply(RaftEntry(1, f"c{i % 3}", i, _random_command(rng, i)), i)
-    chunks, state, digest = machine.snapshot(), machine.dump_state(), machine.digest
+    chunks = machine.snapshot()
+    state = machine.dump_state()
+    digest = machine.digest
     for i in range(200, 300):
         machine.apply(RaftEntry(1, "c1", i, _random_command(rng, i)), i)
     restored = KvStateMachine()

@@ -188,7 +188,8 @@ def is_voter_again(net: RaftTestCluster, node: str) -> bool:
     """
     if net.leader is None:
         return False
-    members, raft = net.up[net.leader].raft.config, net.up[node].raft
+    members = net.up[net.leader].raft.config
+    raft = net.up[node].raft
     return (
         members.voters.get(node) == raft.identity.claimed_disk_id
         and members.index <= raft.commit_index
@@ -236,7 +237,8 @@ class DiskLossScenario:
         self.seq = 1000
 
     def run(self, steps: int) -> None:
-        net, rng = self.net, self.rng
+        net = self.net
+        rng = self.rng
         for _ in range(steps):
             net.loss_probability = rng.choice((0, 0, 0.2))
             net.duplicate_probability = rng.choice((0, 0.2))
@@ -245,7 +247,8 @@ class DiskLossScenario:
             for _ in range(4):
                 self._write()
                 net.run(rng.randrange(200) * MS)
-        net.loss_probability, net.isolated = 0, set()
+        net.loss_probability = 0
+        net.isolated = set()
         for node in net.disks:
             if node not in net.up:
                 net.start(node)
@@ -254,7 +257,8 @@ class DiskLossScenario:
         net.run(2 * SECOND)
 
     def _inject_fault(self, node: str) -> None:
-        net, roll = self.net, self.rng.random()
+        net = self.net
+        roll = self.rng.random()
         if self.wiped and all(n in net.up and is_voter_again(net, n) for n in self.wiped):
             self.wiped = set()
         if node not in net.up:

@@ -502,7 +502,8 @@ def test_large_entries_are_sent_in_messages_of_bounded_size() -> None:
     raft.estimate_size = lambda command: 400_000
     win_election(raft)
     response = AppendRejected(2, 7, 1, 1)
-    sizes, now = [], 1_001 * MS
+    sizes = []
+    now = 1_001 * MS
     for _ in range(4):
         (message,) = [
             m for to, m in deliver(raft, "n2", response, now) if isinstance(m, AppendEntries)

@@ -40,7 +40,9 @@ def test_raft_is_correct_under_random_faults(seeds: Seeds) -> None:
 
 
 def test_same_seed_gives_the_same_history() -> None:
-    first, second, other = run_raft(3), run_raft(3), run_raft(9)
+    first = run_raft(3)
+    second = run_raft(3)
+    other = run_raft(9)
     assert first.history == second.history
     assert first.history != other.history
 

@@ -214,7 +214,8 @@ def test_dump_holds_committed_entries_only() -> None:
 
 
 def test_digest_depends_on_state_not_on_history() -> None:
-    first, second = KvStateMachine(), KvStateMachine()
+    first = KvStateMachine()
+    second = KvStateMachine()
     for machine, values in ((first, (1, 2, 3)), (second, (3,))):
         for seq, value in enumerate(values, 1):
             machine.apply(RaftEntry(1, "c1", seq, Put("x", value)), 0)

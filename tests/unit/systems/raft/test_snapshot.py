@@ -82,7 +82,9 @@ def test_snapshot_transfer_survives_loss_duplication_and_reordering(
 ) -> None:
     for seed in seeds(8):
         net, lagging = cluster_with_lagging_node(seed)
-        net.loss_probability, net.duplicate_probability, net.reorder_probability = 0.4, 0.5, 0.3
+        net.loss_probability = 0.4
+        net.duplicate_probability = 0.5
+        net.reorder_probability = 0.3
         net.start(lagging)
         assert net.run(20 * SECOND, lambda net=net, lagging=lagging: is_caught_up(net, lagging))
         net.loss_probability = net.duplicate_probability = net.reorder_probability = 0.0
@@ -126,7 +128,8 @@ def test_log_stays_bounded_if_follower_never_catches_up(monkeypatch: pytest.Monk
     peers = net.up[leader].raft._leader_state.progress
     for _ in range(120):
         net.write(1)
-        peers[lagging].next_index, peers[lagging].last_heard_at = 1, net.now
+        peers[lagging].next_index = 1
+        peers[lagging].last_heard_at = net.now
         assert len(net.up[leader].raft.log.entries) <= 5 * MAX_SNAPSHOT_DEFERRAL_FACTOR + 10
     assert net.up[leader].raft.log.snapshot_index >= 50
 
@@ -212,7 +215,7 @@ def test_nothing_is_applied_twice_under_message_loss_and_compaction(
         )
         assert run.result.violation is None
         for dump in run.dumps:
-            if [line["index"] for line in dump.log] == [*range(1, len(dump.log) + 1)]:
+            if [line["index"] for line in dump.log] == list(range(1, len(dump.log) + 1)):
                 assert find_log_mismatches(run.history, dump, fresh_reads=True) == []
                 complete_logs += 1
     assert complete_logs >= seeds.case_count
@@ -223,14 +226,16 @@ def test_entries_that_several_snapshots_compacted_survive_a_restart() -> None:
     leader = net.elect()
     net.write(50)
     net.run(1 * SECOND)
-    before, compacted = net.up[leader].dump().log, net.up[leader].raft.log.snapshot_index
+    before = net.up[leader].dump().log
+    compacted = net.up[leader].raft.log.snapshot_index
     assert len(net.up[leader].raft.archived_log) > 1
     net.restart(leader)
     assert net.up[leader].dump().log == before[:compacted]
 
 
 def test_cached_encoding_of_the_deduplication_table_is_never_stale() -> None:
-    table, snapshots = DeduplicationTable(), []
+    table = DeduplicationTable()
+    snapshots = []
     for seq in range(120):  # Enough to evict results.
         table.add(f"c{seq % 3}", seq, AppliedRequest(seq, KvResult([seq])))
         snapshots.append((table.snapshot(), msgpack.encode(table)))

@@ -31,7 +31,9 @@ def make_stub(routes: dict[str, Any]) -> StubSystem:
 
 def send(stub: StubSystem, line: str, body: str = "", headers: Any = None) -> StubCall:
     method, target = line.split()
-    return stub.respond(StubRequest(method, target, (*(headers or {}).items(),), body.encode()))[0]
+    return stub.respond(StubRequest(method, target, tuple((headers or {}).items()), body.encode()))[
+        0
+    ]
 
 
 @pytest.mark.parametrize(
@@ -175,10 +177,12 @@ def test_mistake_is_reported_once_with_its_path(routes: Any, query: Any, path: s
 
 def exchange(data: bytes) -> tuple[bytes, list[StubCall], list[str]]:
     """Send `data` to a server, and return its output, its calls, and the reasons for rejections."""
-    stub, rejected = make_stub({"POST /c": {"text": "done"}}), list[str]()
+    stub = make_stub({"POST /c": {"text": "done"}})
+    rejected = list[str]()
 
     async def run() -> bytes:
-        server, listener = StubServer(), socket.create_server(("127.0.0.1", 0))
+        server = StubServer()
+        listener = socket.create_server(("127.0.0.1", 0))
         await server.open(
             listener,
             lambda connection: serve_http(

@@ -11,7 +11,8 @@ from weaklink.systems.services.stub_mail import parse_mail
 
 def test_multipart_mail_is_decoded() -> None:
     message = EmailMessage()
-    message["Subject"], message["To"] = "Grüße", "Ann <ann@example.com>"
+    message["Subject"] = "Grüße"
+    message["To"] = "Ann <ann@example.com>"
     message.set_content("Größe 7", charset="latin-1", cte="base64")
     message.add_alternative("<b>7</b>", subtype="html")
     message.add_attachment("total", filename="Übersicht.txt")

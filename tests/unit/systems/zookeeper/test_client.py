@@ -359,7 +359,8 @@ def test_completions_carry_the_operation_that_was_invoked() -> None:
 # Sessions
 
 
-READ, WRITE = invoke("read", key=3), invoke("write", 5, key=3)
+READ = invoke("read", key=3)
+WRITE = invoke("write", 5, key=3)
 WATCHING_READ = invoke("getData", ["/a", True])
 
 

@@ -20,7 +20,8 @@ from weaklink.systems.zookeeper.message import (
 from weaklink.systems.zookeeper.server import ClientConnection
 from weaklink.systems.zookeeper.state_machine import AppliedWrite
 
-READ, WRITE = GetData("/a"), Create("/a")
+READ = GetData("/a")
+WRITE = Create("/a")
 
 
 def make_connection(*bodies: Any, first_seq: int = 1) -> ClientConnection:

@@ -51,7 +51,8 @@ def test_stat_of_a_znode_and_of_its_parent() -> None:
     znodes = make_tree(
         Create("/a"), Create("/a/b", "xy", "e"), SetData("/a/b", "xyz"), Create("/a/c")
     )
-    child, parent = stat(znodes, "/a/b"), stat(znodes, "/a")
+    child = stat(znodes, "/a/b")
+    parent = stat(znodes, "/a")
     assert (child.czxid, child.mzxid, child.pzxid, child.version) == (2, 3, 2, 1)
     assert (child.ctime, child.mtime, child.ephemeralOwner, child.dataLength) == (20, 30, "0x1", 3)
     assert (parent.mzxid, parent.pzxid, parent.cversion, parent.numChildren) == (1, 4, 2, 2)
@@ -60,7 +61,8 @@ def test_stat_of_a_znode_and_of_its_parent() -> None:
 
 def test_queries_return_data_and_sorted_children() -> None:
     znodes = make_tree(Create("/b", 1), Create("/a", 2))
-    data, children = znodes.query(GetData("/b")), znodes.query(GetChildren("/"))
+    data = znodes.query(GetData("/b"))
+    children = znodes.query(GetChildren("/"))
     assert isinstance(data, ZkSuccess) and data.value[0] == 1
     assert isinstance(children, ZkSuccess) and children.value[0] == ["a", "b"]
     assert znodes.query(Exists("/c")) == ZkSuccess(None)

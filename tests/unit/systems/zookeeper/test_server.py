@@ -65,7 +65,8 @@ def zxid(index: int) -> int:
 
 
 # The sessions that the first two log entries open.
-SESSION, OTHER_SESSION = (f"0x{zxid(1):x}", f"0x{zxid(2):x}")
+SESSION = f"0x{zxid(1):x}"
+OTHER_SESSION = f"0x{zxid(2):x}"
 
 
 class FollowerFixture:
@@ -88,7 +89,8 @@ class FollowerFixture:
 
     def replicate(self, *entries: RaftEntry[Any], commits: bool = True) -> FollowerFixture:
         """Deliver `entries` from the leader. Without entries, this is a heartbeat."""
-        prev_index, self._last_index = self._last_index, self._last_index + len(entries)
+        prev_index = self._last_index
+        self._last_index = self._last_index + len(entries)
         commit = self._last_index if commits else prev_index
         append = AppendEntries(1, prev_index, 1 if prev_index else 0, entries, commit, 1)
         return self.receive(append, "n2")

@@ -34,7 +34,8 @@ from weaklink.systems.zookeeper.state_machine import (
     ZooKeeperStateMachine,
 )
 
-EXPIRED, MOVED = ZkFailure("SessionExpired"), ZkFailure("SessionMoved")
+EXPIRED = ZkFailure("SessionExpired")
+MOVED = ZkFailure("SessionMoved")
 OUT_OF_ORDER = ZkFailure("OutOfOrder")
 
 
@@ -194,7 +195,8 @@ def test_snapshot_is_unaffected_by_concurrent_writes() -> None:
     fixture = StateMachineFixture()
     for seq in range(1, 20):
         fixture.txn(seq, Create(f"/{seq}"))
-    digest, chunks = fixture.machine.digest, fixture.machine.snapshot()
+    digest = fixture.machine.digest
+    chunks = fixture.machine.snapshot()
     first = next(chunks)
     fixture.txn(20, Delete("/3"))
     fixture.txn(21, SetData("/4", 1))
@@ -211,7 +213,8 @@ PATHS = ("/a", "/b", "/a/x", "/a/y", "/b/x", "/a/x/q", "/", "/a//", "/c")
 
 
 def random_op(rng: Random) -> Any:
-    path, roll = rng.choice(PATHS), rng.random()
+    path = rng.choice(PATHS)
+    roll = rng.random()
     if roll < 0.45:
         data = rng.choice([None, "v" * rng.randrange(40), [1, 2]])
         return Create(path, data, rng.choice(["", "", "e", "s", "es"]))
@@ -270,7 +273,8 @@ class RandomEntryGenerator:
         self._last_seq: dict[str, int] = {}  # The last write of each session.
 
     def next_entry(self, zxid: int) -> RaftEntry[Any]:
-        rng, roll = self._rng, self._rng.random()
+        rng = self._rng
+        roll = self._rng.random()
         if roll < 0.1 or not self._last_seq:
             self._last_seq[format_session_id(zxid)] = 0
             return RaftEntry(1, f"c{zxid}", 1, OpenSession(100, "n1"), zxid)
@@ -307,9 +311,7 @@ def test_repeated_snapshot_round_trips_do_not_change_behavior(seeds: Seeds) -> N
                 restored.dump_state(),
             )
             if rng.random() < 0.1:
-                chunks, restored = (
-                    list(restored.snapshot()),
-                    ZooKeeperStateMachine(reference.tree.max_bytes),
-                )
+                chunks = list(restored.snapshot())
+                restored = ZooKeeperStateMachine(reference.tree.max_bytes)
                 restored.restore(chunks)
                 assert_tree_consistent(restored.tree)

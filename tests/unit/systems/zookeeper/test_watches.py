@@ -84,7 +84,7 @@ def test_removing_a_session_removes_only_its_watches() -> None:
 def test_deletion_missed_by_data_and_child_watch_is_reported_once() -> None:
     both = ((CHILD_WATCH, "/a"), (DATA_WATCH, "/a"))
     assert distinct_watches(both, {}) == [(DATA_WATCH, "/a")]
-    assert distinct_watches(both, {"/a": ZNODE_A}) == [*both]
+    assert distinct_watches(both, {"/a": ZNODE_A}) == list(both)
     assert distinct_watches(((CHILD_WATCH, "/a"), (DATA_WATCH, "/b")), {}) == [
         (CHILD_WATCH, "/a"),
         (DATA_WATCH, "/b"),

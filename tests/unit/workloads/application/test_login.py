@@ -33,7 +33,8 @@ from weaklink.workloads.application.sampler import OperationSampler
 TARGET = RequestTarget(NodeAddress("n1", "127.0.0.1", {"client": 1}), "", capture_command)
 LOGIN = {"post": "/login", "capture": {"key": "key"}}
 ORDER = {"post": "/orders", "headers": {"Authorization": "{login.key}"}}
-LOST, REFUSED = httpx.ReadError("reset"), httpx.ConnectError("refused")
+LOST = httpx.ReadError("reset")
+REFUSED = httpx.ConnectError("refused")
 
 
 def respond(status: int = 200, *cookies: str, to: str = "", **body: Any) -> httpx.Response:
@@ -88,7 +89,8 @@ async def keep_sessions(login: Any) -> AsyncIterator[SessionKeeper]:
 def perform(operation: Any, times: int = 1, login: Any = None) -> list[Op]:
     """Perform an operation repeatedly with one client, and return the completions."""
     templates = parse_custom_operations({"login": login, "operations": {"order": operation}})
-    sampler, requests = OperationSampler(templates, Random(0)), templates["order"].requests
+    sampler = OperationSampler(templates, Random(0))
+    requests = templates["order"].requests
 
     async def main() -> list[Op]:
         async with keep_sessions(login) as sessions:
@@ -146,7 +148,9 @@ def test_later_request_uses_what_an_earlier_one_captured(server: Server) -> None
     assert (op.type, op.value) == ("ok", {"item": 1, "cart": 7, "sid": "a:b", "id": 8})
 
 
-GET, POST, CAPTURE = {"get": "/"}, {"post": "/"}, {"capture": {"id": "id"}}
+GET = {"get": "/"}
+POST = {"post": "/"}
+CAPTURE = {"capture": {"id": "id"}}
 
 
 @pytest.mark.parametrize(
@@ -249,14 +253,16 @@ def test_value_is_a_secret_even_if_the_rest_of_the_login_fails(server: Server) -
 
 def test_slow_login_outlives_the_operation_that_started_it() -> None:
     async def main() -> None:
-        response, attempts = asyncio.Event(), list[HttpSession]()
+        response = asyncio.Event()
+        attempts = list[HttpSession]()
 
         async def log_in_slowly() -> HttpSession:
             attempts.append(HttpSession())
             await response.wait()
             return attempts[-1]
 
-        keeper, requests = SessionKeeper(log_in_slowly), [ServiceRequest(get="/")]
+        keeper = SessionKeeper(log_in_slowly)
+        requests = [ServiceRequest(get="/")]
         with pytest.raises(DefiniteFailureError, match="not-sent"):
             await keeper.get_session(requests, wait_s=0)
         await keeper.get_session([ServiceRequest(sql="select 1")])  # Needs no login.

@@ -52,13 +52,16 @@ def poll(
     other: Timeline = lambda t: 0,
 ) -> PolledRun:
     """Poll properties during and after a workload that begins with one acknowledged order."""
-    selector, history, query_times = VirtualTimeSelector(), list[Op](), []
+    selector = VirtualTimeSelector()
+    history = list[Op]()
+    query_times = []
     entries = [{"name": str(index), **spec} for index, spec in enumerate(specs)]
     properties = [
         apply_default_periods(prop, None, is_simulated=not is_live, has_faults=has_faults)
         for prop in parse_properties(entries, None)
     ]
-    clock, loop = clocks_and_timers.ControllerClock(), asyncio.SelectorEventLoop(selector)
+    clock = clocks_and_timers.ControllerClock()
+    loop = asyncio.SelectorEventLoop(selector)
 
     def record(op: Op) -> None:
         history.append(replace(op, index=len(history), time=clock.now()))

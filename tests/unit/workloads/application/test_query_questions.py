@@ -51,7 +51,9 @@ def check(
     """
     timing = {"within": "0s"} | ({"settle": "0s"} if kind == "eventually" else {})
     (prop,) = parse_properties([{"name": "kept", kind: query | timing}], None)
-    selector, lines, stored = VirtualTimeSelector(), list[bytes](), list[int]()
+    selector = VirtualTimeSelector()
+    lines = list[bytes]()
+    stored = list[int]()
 
     def respond(request: httpx.Request) -> httpx.Response:
         body = server(request.url, stored)
@@ -131,13 +133,17 @@ def test_lookup_needs_no_declaration_if_absence_is_404(keys: Any, lost: int, ver
     ],
 )
 def test_disguised_absence_is_a_question(absent: Any, keys: Any, lost: int, verdict: str) -> None:
-    server, query = serve_records(absent), LOOKUP | keys
+    server = serve_records(absent)
+    query = LOOKUP | keys
     answer = suggested_keys(check(server, query, lost))
     assert check(server, query | answer, lost).verdict == verdict
 
 
 def test_disguised_absence_does_not_violate_empty() -> None:
-    server, query = lambda *_: {"state": "weg"}, LOOKUP | {"expect": "empty"}
+    def server(*_):
+        return {"state": "weg"}
+
+    query = LOOKUP | {"expect": "empty"}
     assert check(server, query | suggested_keys(check(server, query))).verdict == "valid"
 
 

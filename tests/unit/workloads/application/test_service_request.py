@@ -282,7 +282,8 @@ def test_times_have_the_format_of_postgresql_json(
 def test_sql_query_keeps_its_connection_unless_the_session_may_have_state(
     database: FakeDatabase, statements: Any, kept: int
 ) -> None:
-    query, idle = convert_options(ServiceRequest, {"sql": statements}), IdleSqlSessions()
+    query = convert_options(ServiceRequest, {"sql": statements})
+    idle = IdleSqlSessions()
     for _ in range(3):
         with_server(
             b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper())
@@ -293,16 +294,18 @@ def test_sql_query_keeps_its_connection_unless_the_session_may_have_state(
 def test_sql_query_is_repeated_on_a_new_connection_if_the_idle_one_fails(
     database: FakeDatabase,
 ) -> None:
-    query, idle = convert_options(ServiceRequest, {"sql": "select"}), IdleSqlSessions()
+    query = convert_options(ServiceRequest, {"sql": "select"})
+    idle = IdleSqlSessions()
     database.results = {"select": [(1, None)]}
     with_server(b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper()))
     broken = FakeDatabase()
-    broken.results, broken.open_count = {"select": LOST}, 1
+    broken.results = {"select": LOST}
+    broken.open_count = 1
     idle.update(dict.fromkeys(idle, broken))
     result = with_server(
         b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper())
     )
-    assert (result, broken.open_count, [*idle.values()]) == (
+    assert (result, broken.open_count, list(idle.values())) == (
         QueryResult([[1, None]]),
         0,
         [database],

@@ -46,12 +46,19 @@ SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"  # Its value is "SOCKET_PATH:SIM_PID".
 FIRST_READ_SIZE, READ_SIZE = 4096, 1 << 18  # In bytes.
 FIRST_CHANNEL_FD = 900  # High, to stay clear of the program's descriptors.
 
-_read, _write, _exit, _close, _dup2 = os.read, os.write, os._exit, os.close, os.dup2
-_Socket, _UNIX, _STREAM = _socket.socket, _socket.AF_UNIX, _socket.SOCK_STREAM
+_read = os.read
+_write = os.write
+_exit = os._exit
+_close = os.close
+_dup2 = os.dup2
+_Socket = _socket.socket
+_UNIX = _socket.AF_UNIX
+_STREAM = _socket.SOCK_STREAM
 # The seccomp filter allows only Unix sockets with this protocol number (see seccomp.py).
 ALLOWED_PROTOCOL = 1
 
-socket_path, sim_pid = "", 0
+socket_path = ""
+sim_pid = 0
 outbox: list[tuple[object, ...]] = []  # Messages for the next frame.
 settings: "GuestSettings" = {}
 fd = -1

@@ -149,7 +149,8 @@ def _wrap_builtin_clocks() -> None:
     names = ["time", "clock_gettime", *ELAPSED_CLOCKS]
     names += [name + "_ns" for name in names] + ["localtime", "gmtime", "ctime", "strftime"]
     functions = [getattr(time, name) for name in names]
-    pointer, get_c_function = ctypes.c_void_p, shim.PyCFunction_GetFunction
+    pointer = ctypes.c_void_p
+    get_c_function = shim.PyCFunction_GetFunction
     get_c_function.restype = pointer
     for i, function in enumerate([*functions, _datetime.datetime.now, _datetime.datetime.utcnow]):
         if not isinstance(function, type(len)):  # A .pth file has replaced it.
@@ -172,7 +173,8 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     def count_read() -> None:
         nonlocal last_turn, reads
         if last_turn != _turn.value:
-            last_turn, reads = _turn.value, 0
+            last_turn = _turn.value
+            reads = 0
         before = _now.value
         reads += 1
         read_streak.value += 1

@@ -18,7 +18,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import FrameType, TracebackType
 
-PR_SET_PDEATHSIG, PR_GET_PDEATHSIG = 1, 2
+PR_SET_PDEATHSIG = 1
+PR_GET_PDEATHSIG = 2
 CLEAR_LINE = "\r\x1b[K\x1b[?25h"  # Erases a progress bar, and shows the cursor again.
 
 _debugger: "GuestDebugger | None" = None
@@ -66,7 +67,8 @@ class GuestDebugger(pdb.Pdb):
             for i, (name, frames) in enumerate(listed, 1):
                 self.message(f"  {i} {name}: {stacks.format_location(frames)}")
         elif number.isdigit() and 0 < int(number) <= len(listed):
-            previous, self._selected_frames = self._selected_frames, listed[int(number) - 1][1]
+            previous = self._selected_frames
+            self._selected_frames = listed[int(number) - 1][1]
             self.setup(self._selected_frames[-1], None)
             self._selected_frames = previous
             self.print_stack_entry(self.stack[self.curindex])
@@ -157,7 +159,8 @@ class GuestDebugger(pdb.Pdb):
         os.close(fd)
         sys.stdin, sys.stdout = open(0, closefd=False), open(1, "w", closefd=False)
         # Do not outlive Weaklink at the prompt. Afterwards, a child may outlive its parent again.
-        prctl, saved_signal = ctypes.CDLL(None).prctl, ctypes.c_int()
+        prctl = ctypes.CDLL(None).prctl
+        saved_signal = ctypes.c_int()
         prctl(PR_GET_PDEATHSIG, ctypes.byref(saved_signal))
         prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
         try:

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from _typeshed import FileDescriptorLike
 
 # The layout of the disk control file, which is the same as on live nodes.
-SYNC_DELAY, SLOWED_SYNCS, CONTROL_WORDS = (0, 4, 6)
+SYNC_DELAY = 0
+SLOWED_SYNCS = 4
+CONTROL_WORDS = 6
 
 _control: "ctypes.Array[ctypes.c_int64] | list[int]" = [0] * CONTROL_WORDS
 

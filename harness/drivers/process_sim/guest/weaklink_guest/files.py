@@ -27,9 +27,16 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-_pipe, _pipe2, real_read, real_write = os.pipe, os.pipe2, os.read, os.write
-_getsid, _stat = os.getsid, os.stat
-_listdir, _scandir, _real_open, _Poll = os.listdir, os.scandir, io.open, select.poll
+_pipe = os.pipe
+_pipe2 = os.pipe2
+real_read = os.read
+real_write = os.write
+_getsid = os.getsid
+_stat = os.stat
+_listdir = os.listdir
+_scandir = os.scandir
+_real_open = io.open
+_Poll = select.poll
 PIPE_BUF = 4096  # The bytes that a writable pipe accepts without blocking.
 LOCK_POLL_INTERVAL_NS = 1_000_000
 MAX_SLEEP_POLLS = 100  # How long to wait for a sleeping child, in tenths of a real second.
@@ -91,9 +98,12 @@ def await_real_children() -> bool:
     poll = _Poll()
     for fd in _awaited_fds:
         poll.register(fd, IN)
-    events, is_busy, polls = poll.poll(1000), True, 0
+    events = poll.poll(1000)
+    is_busy = True
+    polls = 0
     while not events and is_busy:
-        is_busy, polls = _is_any_child_busy(polls < MAX_SLEEP_POLLS), polls + 1
+        is_busy = _is_any_child_busy(polls < MAX_SLEEP_POLLS)
+        polls = polls + 1
         events = poll.poll(100 * is_busy)  # The child may have exited during the check.
     if not events:
         _silent_fds.update(_awaited_fds)
@@ -177,7 +187,8 @@ def write(fd: int, data: "ReadableBuffer") -> int:
             threads.record_spin()
         notify_pipe_peers()
         return real_write(fd, data)
-    view, written = memoryview(data).cast("B"), 0
+    view = memoryview(data).cast("B")
+    written = 0
     while written < len(view):
         threads.wait(lambda: poll_fd(fd) & (OUT | ERR))
         notify_pipe_peers()
@@ -191,7 +202,10 @@ class _BorrowedSocket(sockets.Socket):
     __slots__ = ()
 
     def __init__(self, fd: int) -> None:
-        self._fd, self._state, self._family, self._timeout = fd, sockets.by_fd[fd], 2, None
+        self._fd = fd
+        self._state = sockets.by_fd[fd]
+        self._family = 2
+        self._timeout = None
 
     def __del__(self) -> None:
         """Leave the descriptor open, because this object does not own it."""
@@ -201,7 +215,8 @@ class _BorrowedSocket(sockets.Socket):
 def readv(fd: int, buffers: "Iterable[WriteableBuffer]") -> int:
     """Replace `os.readv`, with support for simulated sockets and pipes."""
     views = [memoryview(buffer).cast("B") for buffer in buffers]
-    data, size = memoryview(read(fd, sum(map(len, views)))), 0
+    data = memoryview(read(fd, sum(map(len, views))))
+    size = 0
     for buffer in views:
         chunk = data[size : size + len(buffer)]
         buffer[: len(chunk)] = chunk
@@ -292,7 +307,10 @@ class _PipeIO(io.RawIOBase):
     """A replacement for `io.FileIO` on pipes and simulated sockets."""
 
     def __init__(self, fd: int, mode: str, closefd: bool) -> None:
-        self._fd, self._closefd, self.mode, self.name = fd, closefd, mode, fd
+        self._fd = fd
+        self._closefd = closefd
+        self.mode = mode
+        self.name = fd
 
     def fileno(self) -> int:
         return self._fd
@@ -352,7 +370,8 @@ def wrap_std_streams() -> None:
         if original is None or not _is_fifo_or_socket(fd):
             continue
         pipe_fds.add(fd)
-        encoding, errors = original.encoding, original.errors
+        encoding = original.encoding
+        errors = original.errors
         if fd and original.write_through:  # PYTHONUNBUFFERED or -u.
             raw: Any = _PipeIO(fd, mode, False)
             file: object = io.TextIOWrapper(raw, encoding, errors, write_through=True)
@@ -368,7 +387,11 @@ patch(builtins, open=open_file)
 patch(io, open=open_file)
 fcntl.flock, fcntl.lockf = _wrap_file_lock(fcntl.flock), _wrap_file_lock(fcntl.lockf)
 os.pipe, os.pipe2 = lambda: _register_pipe(_pipe()), lambda flags: _register_pipe(_pipe2(flags))
-os.read, os.write, os.sendfile, os.close, os.closerange = read, write, sendfile, close, closerange
+os.read = read
+os.write = write
+os.sendfile = sendfile
+os.close = close
+os.closerange = closerange
 patch(os, stat=stat_file, readv=readv, writev=lambda fd, buffers: write(fd, b"".join(buffers)))
 if hasattr(os, "readinto"):  # since Python 3.14
     os.readinto = lambda fd, buffer: readv(fd, [buffer])

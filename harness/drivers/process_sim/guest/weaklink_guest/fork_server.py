@@ -262,7 +262,8 @@ class ImportMonitor:
         is_weaklink = "".join(self._import_stack).startswith("weaklink.")
         if is_weaklink and len(self._import_stack) > 1:
             return
-        before, self._last_snapshot = self._last_snapshot, self._snapshot()
+        before = self._last_snapshot
+        self._last_snapshot = self._snapshot()
         name = self._import_stack[-1] if self._import_stack else ""
         if self._last_snapshot != before and name not in POST_FORK_FIXES and not is_weaklink:
             self.process_specific.add(name)

@@ -196,10 +196,8 @@ def _on_debug_request(action: str) -> None:
         debugger.inspect_threads()
 
 
-_real_cache_from_source, _INSTALLED_PREFIXES = (
-    _loading.cache_from_source,
-    (os.path.dirname(os.__file__), _WEAKLINK_DIR),
-)
+_real_cache_from_source = _loading.cache_from_source
+_INSTALLED_PREFIXES = (os.path.dirname(os.__file__), _WEAKLINK_DIR)
 
 
 def is_installed(path: str) -> bool:

@@ -32,10 +32,10 @@ def _sleep(fd: int, data: int, duration_ns: int, extra: int) -> None:
     alone is blocked. Such a thread is probably polling for another thread, as SQLite does for a
     lock.
     """
-    is_repeated, until = (
-        clock.now() - _last_sleep_end.get(threads.current, -REPEATED_SLEEP_NS) < REPEATED_SLEEP_NS,
-        clock.now() + duration_ns,
+    is_repeated = (
+        clock.now() - _last_sleep_end.get(threads.current, -REPEATED_SLEEP_NS) < REPEATED_SLEEP_NS
     )
+    until = clock.now() + duration_ns
     if is_repeated:
         threads.wait(None, until)
     else:
@@ -264,9 +264,9 @@ def initialize() -> None:
     if clock.has_shim and channel.settings["folder"]:
         data_dir = os.fsencode(os.path.realpath(channel.settings["folder"] + "/data"))
         (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_data_dir").value = data_dir
-        (ctypes.c_int * 2).in_dll(clock.shim, "weaklink_watch_flags")[:] = [
-            *channel.settings["watched"]
-        ]
+        (ctypes.c_int * 2).in_dll(clock.shim, "weaklink_watch_flags")[:] = list(
+            channel.settings["watched"]
+        )
 
 
 if clock.has_shim:
@@ -274,7 +274,8 @@ if clock.has_shim:
     if _structure := clock.shim.weaklink_probe_layouts():
         reject_unknown_internals(f"the layout of {_structure.decode()}")
     patch(ctypes, _dlopen=_dlopen)
-    _long, _int = ctypes.c_long, ctypes.c_int
+    _long = ctypes.c_long
+    _int = ctypes.c_int
     _callback = ctypes.CFUNCTYPE(_long, _int, _int, ctypes.c_void_p, _long, _long)(_dispatch)
     _callback_slot = ctypes.c_void_p.in_dll(clock.shim, "weaklink_callback")
     _callback_slot.value = ctypes.cast(_callback, ctypes.c_void_p).value

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from _typeshed import FileDescriptorLike
 
 ALWAYS_REPORTED = ERR | HUP | real.POLLNVAL  # Even if they are not in the mask.
-ONESHOT, EDGE_TRIGGERED = real.EPOLLONESHOT, real.EPOLLET
+ONESHOT = real.EPOLLONESHOT
+EDGE_TRIGGERED = real.EPOLLET
 
 
 def _to_fd(file: "FileDescriptorLike") -> int:
@@ -56,7 +57,8 @@ class Poll:
 
     def _ready_events(self) -> list[tuple[int, int]]:
         """Return `(fd, events)` for each descriptor that is ready now."""
-        poll_fd, masks = files.poll_fd, self._masks.items()
+        poll_fd = files.poll_fd
+        masks = self._masks.items()
         return [
             (fd, bits) for fd, mask in masks if (bits := poll_fd(fd) & (mask | ALWAYS_REPORTED))
         ]

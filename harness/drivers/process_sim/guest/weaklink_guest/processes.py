@@ -28,11 +28,18 @@ if TYPE_CHECKING:
 
     from _typeshed import StrOrBytesPath
 
-_fork, _waitpid, _kill, _killpg, _exit = os.fork, os.waitpid, os.kill, os.killpg, os._exit
-_execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
+_fork = os.fork
+_waitpid = os.waitpid
+_kill = os.kill
+_killpg = os.killpg
+_exit = os._exit
+_execve = os.execve
+_spawn = os.posix_spawn
+_waitid = os.waitid
 _fork_exec = _posixsubprocess.fork_exec
 SYS_PIDFD_OPEN = 434  # conda's Python has no wrapper for this system call.
-INHERITED_SOCKETS_VAR, PRELOAD_VAR = "WEAKLINK_SOCKETS", "LD_PRELOAD"
+INHERITED_SOCKETS_VAR = "WEAKLINK_SOCKETS"
+PRELOAD_VAR = "LD_PRELOAD"
 MARK_VAR = "WEAKLINK_NODE"  # Its random value lets the reaper find the processes of a run.
 GUEST_DIR = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
@@ -40,7 +47,8 @@ SHELL_SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # Maps shell punctua
 # Run by the standard library.
 STDLIB_HELPERS = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")
 # The pipe is enlarged so that a helper can write all its output without blocking.
-HELPER_PIPE_BYTES, F_SETPIPE_SZ = (1 << 20, 1031)
+HELPER_PIPE_BYTES = 1 << 20
+F_SETPIPE_SZ = 1031
 HELPER_TIMEOUT_MS = 30_000
 # Environment variables that real children must not inherit.
 SIMULATOR_VARS = (channel.SIMULATOR_ENV_VAR, INHERITED_SOCKETS_VAR, PRELOAD_VAR)
@@ -432,14 +440,21 @@ def _exit_process(status: int) -> "NoReturn":
 sockets.event_handlers["child"] = _on_child_exit
 # The hooks that are registered first run closest to the fork.
 os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
-os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, _exit_process
+os.fork = fork
+os.waitpid = waitpid
+os.kill = kill
+os.killpg = killpg
+os._exit = _exit_process
 
 os.wait, os.wait3, os.wait4 = lambda: waitpid(-1, 0), lambda options: _wait4(-1, options), _wait4
-os.waitid, os.system = waitid, _system
+os.waitid = waitid
+os.system = _system
 patch(os, execve=execve)
 os.execv = lambda path, words: execve(path, words, os.environ)
-os.getpid, os.getppid = lambda: channel.sim_pid, lambda: parent_pid
-os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or channel.sim_pid
+os.getpid = lambda: channel.sim_pid
+os.getppid = lambda: parent_pid
+os.getpgrp = os.getpid
+os.getpgid = lambda pid: pid or channel.sim_pid
 os.getsid = os.getpgid
 vars(os).pop("pidfd_open", None)  # asyncio then waits for children in a thread.
 del os.posix_spawn, os.posix_spawnp  # subprocess then uses fork_exec.

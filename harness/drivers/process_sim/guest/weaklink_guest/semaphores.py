@@ -41,7 +41,9 @@ class SemLock:
 
     def _open_fifo(self, kind: int, maxvalue: int, name: str) -> None:
         """Initialize this object by opening the named pipe of the semaphore `name`."""
-        self.kind, self.maxvalue, self.name = kind, maxvalue, name
+        self.kind = kind
+        self.maxvalue = maxvalue
+        self.name = name
         self._hold_count, self._owner = 0, None  # Within this process.
         self.handle = os.open(_fifo_path(name), os.O_RDWR | os.O_NONBLOCK)
         files.pipe_fds.add(self.handle)

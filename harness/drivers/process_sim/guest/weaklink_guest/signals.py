@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _IGNORED_BY_DEFAULT = (signal.SIGCHLD, signal.SIGWINCH, signal.SIGCONT, signal.SIGURG)
-_kill, _getpid, _real_sigmask = os.kill, os.getpid, signal.pthread_sigmask
+_kill = os.kill
+_getpid = os.getpid
+_real_sigmask = signal.pthread_sigmask
 _wakeup_fd = -1
 # The deadline, and the repeat interval in seconds.
 _timer: "tuple[int | None, float]" = (None, 0.0)
@@ -26,7 +28,8 @@ _blocked_pending: dict[int, None] = {}  # An ordered set of signals that arrived
 def _set_wakeup_fd(fd: int, *, warn_on_full_buffer: bool = True) -> int:
     """Replace `signal.set_wakeup_fd`, and return the previous descriptor."""
     global _wakeup_fd
-    previous, _wakeup_fd = _wakeup_fd, fd
+    previous = _wakeup_fd
+    _wakeup_fd = fd
     return previous
 
 
@@ -125,7 +128,12 @@ def _sigwait(sigset: "Iterable[int]") -> "signal.Signals":
 
 
 threads.handle_signal = _handle_signal
-signal.set_wakeup_fd, signal.raise_signal = _set_wakeup_fd, raise_signal
-signal.setitimer, signal.getitimer, signal.alarm = _setitimer, _getitimer, _alarm
-signal.pause, signal.sigwait, signal.pthread_sigmask = _pause, _sigwait, _sigmask
+signal.set_wakeup_fd = _set_wakeup_fd
+signal.raise_signal = raise_signal
+signal.setitimer = _setitimer
+signal.getitimer = _getitimer
+signal.alarm = _alarm
+signal.pause = _pause
+signal.sigwait = _sigwait
+signal.pthread_sigmask = _sigmask
 signal.pthread_kill = lambda thread, signum: raise_signal(signum)

@@ -32,9 +32,16 @@ if TYPE_CHECKING:
     # Of a Unix socket, the first item is the path as it was given.
     SocketAddress = tuple[Any, PortOrPath]
 
-_open, _close, _dup, _socketpair = os.open, os.close, os.dup, real.socketpair
-_RealSocket, _dup2 = real.socket, os.dup2
-STREAM, DATAGRAM, LISTENING, PAIR = "stream", "datagram", "listening", "pair"
+_open = os.open
+_close = os.close
+_dup = os.dup
+_socketpair = real.socketpair
+_RealSocket = real.socket
+_dup2 = os.dup2
+STREAM = "stream"
+DATAGRAM = "datagram"
+LISTENING = "listening"
+PAIR = "pair"
 BUFFER_SIZE = 256 * 1024  # `send` blocks when this many bytes are unread by the peer.
 MAX_DATAGRAM_SIZE = 65507
 IN, OUT, ERR, HUP, RDHUP = (
@@ -61,13 +68,11 @@ class SocketState:
         peer: "SocketAddress | None" = None,
         endpoint_id: "int | None" = None,
     ) -> None:
-        self.kind, self.family, self.local, self.peer, self.endpoint_id = (
-            kind,
-            family,
-            local,
-            peer,
-            endpoint_id,
-        )
+        self.kind = kind
+        self.family = family
+        self.local = local
+        self.peer = peer
+        self.endpoint_id = endpoint_id
         self.recv_buffer = bytearray()
         self.datagrams: deque[tuple[bytes, SocketAddress]] = deque()
         self.is_bound = self.is_connecting = False
@@ -135,7 +140,8 @@ class SocketState:
 
     def take_error(self) -> int:
         """Return the socket's pending errno, or 0 if there is none, and clear it."""
-        error, self.error = self.error, 0
+        error = self.error
+        self.error = 0
         return error
 
 
@@ -206,7 +212,8 @@ def _on_incoming_connection(port: "PortOrPath") -> None:
 
 
 def _on_connected(state: "SocketState") -> None:
-    state.is_connecting, state.is_open = False, True
+    state.is_connecting = False
+    state.is_open = True
 
 
 def _on_eof(state: "SocketState", is_closed: bool) -> None:
@@ -345,7 +352,9 @@ def dup2(fd: int, fd2: int, inheritable: bool = True) -> int:
 
 LINGER_OPTION = real.SOL_SOCKET, real.SO_LINGER
 ZERO_LINGER = struct.pack("ii", 1, 0)
-os.close, os.dup, os.dup2 = close, dup, dup2
+os.close = close
+os.dup = dup
+os.dup2 = dup2
 patch(real, close=close, dup=dup)
 
 
@@ -374,7 +383,8 @@ def resolve_target(address: "SocketAddress") -> tuple[str, int]:
     Raises:
         OSError: If the destination is outside the simulation.
     """
-    host, port = resolve_host(address[0]), int(address[1])
+    host = resolve_host(address[0])
+    port = int(address[1])
     if host in ("127.0.0.1", "<broadcast>", *channel.settings["names"].values()) or host.endswith(
         ".255"
     ):
@@ -421,7 +431,8 @@ class Socket:
             )
         if family not in (real.AF_INET, real.AF_UNIX):
             raise _os_error(errno.EAFNOSUPPORT)
-        self._family, self._type = family, type & 0xF
+        self._family = family
+        self._type = type & 0xF
         self._proto = 0 if proto is None or proto == -1 else proto
         self._timeout = 0.0 if type & real.SOCK_NONBLOCK else real.getdefaulttimeout()
         if fileno is None:
@@ -434,11 +445,13 @@ class Socket:
         return self._fd
 
     def detach(self) -> int:
-        fd, self._fd = self._fd, -1
+        fd = self._fd
+        self._fd = -1
         return fd
 
     def close(self) -> None:
-        fd, self._fd = self._fd, -1
+        fd = self._fd
+        self._fd = -1
         if fd >= 0:
             close(fd)
 
@@ -474,7 +487,8 @@ class Socket:
     def setsockopt(
         self, level: int, option: int, value: "int | bytes | None", size: "int | None" = None
     ) -> None:
-        state, key = self._open_state(), (int(level), int(option))
+        state = self._open_state()
+        key = (int(level), int(option))
         state.options[key] = value if value is None or isinstance(value, int) else bytes(value)
         state.report_option(key)
 
@@ -519,12 +533,14 @@ class Socket:
             raise _os_error(errno.EINVAL)
         port: PortOrPath | None
         if self._family == real.AF_UNIX:
-            host, port = address, _unix_socket_path(address)
+            host = address
+            port = _unix_socket_path(address)
             if isinstance(port, str):
                 # A real bind creates the socket file.
                 _RealSocket(real.AF_UNIX, real.SOCK_STREAM, channel.ALLOWED_PROTOCOL).bind(port)
         else:
-            host, port = address[0], int(address[1])
+            host = address[0]
+            port = int(address[1])
             if resolve_host(host) not in ("127.0.0.1", channel.settings["address"]):
                 raise _os_error(errno.EADDRNOTAVAIL)
         flags = [
@@ -612,7 +628,8 @@ class Socket:
             if state.endpoint_id is not None:
                 endpoints.pop(state.endpoint_id, None)
             channel.outbox.append(("close", state.endpoint_id))
-            error, state.endpoint_id = state.take_error() or errno.ECONNABORTED, None
+            error = state.take_error() or errno.ECONNABORTED
+            state.endpoint_id = None
             state.is_read_closed = state.is_write_closed = False
             raise _os_error(error)
 
@@ -621,19 +638,21 @@ class Socket:
         global _connection_count
         state = self._state
         if self._family == real.AF_UNIX:
-            local, remote = state.local or ("", ""), ("127.0.0.1", target[1])
+            local = state.local or ("", "")
+            remote = ("127.0.0.1", target[1])
         else:
             local_host = "127.0.0.1" if target[0] == "127.0.0.1" else channel.settings["address"]
-            local, remote = (
-                (local_host, state.local[1] if state.local else channel.request("port")),
-                target,
-            )
+            local = (local_host, state.local[1] if state.local else channel.request("port"))
+            remote = target
         release_port(state)
         _connection_count += 1
         # Successive interpreters share a PID, and a connection can outlive its interpreter.
         first_id = (channel.settings["generation"] << 64) + (channel.sim_pid << 32)
-        state.local, state.peer, state.endpoint_id = local, target, first_id + _connection_count * 2
-        state.is_connecting, state.is_connect_reported = True, False
+        state.local = local
+        state.peer = target
+        state.endpoint_id = first_id + _connection_count * 2
+        state.is_connecting = True
+        state.is_connect_reported = False
         endpoints[state.endpoint_id] = state
         channel.outbox.append(("connect", state.endpoint_id, local, remote))
         for option in state.options:
@@ -792,7 +811,8 @@ class Socket:
 
     def sendto(self, data: "ReadableBuffer", *rest: "Any") -> int:
         """Send a datagram, and return its size. `rest` is `(address,)` or `(flags, address)`."""
-        state, address = self._open_state(), rest[-1]
+        state = self._open_state()
+        address = rest[-1]
         if state.kind != DATAGRAM:
             return self.send(data)
         self._raise_pending_error()

@@ -25,11 +25,9 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-_RealLock, _start_real_thread, get_ident = (
-    _thread.allocate_lock,
-    _thread.start_new_thread,
-    _thread.get_ident,
-)
+_RealLock = _thread.allocate_lock
+_start_real_thread = _thread.start_new_thread
+get_ident = _thread.get_ident
 _real_native_id = _thread.get_native_id
 MAX_SPINS = 100  # Unsuccessful non-blocking polls before time advances.
 MAX_STEPS_PER_TURN = 10_000  # See `record_step`.
@@ -133,7 +131,9 @@ def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = N
     while True:
         if ready is not None and (result := ready()):
             return result
-        thread.ready, thread.deadline, thread.just_polled = ready, deadline, True
+        thread.ready = ready
+        thread.deadline = deadline
+        thread.just_polled = True
         _switch_thread(thread)
         if on_resume:
             on_resume()
@@ -176,7 +176,8 @@ def _preemption_point() -> None:
     if delay := channel.request("thread", thread.thread_id, _program_location(frame)):
         thread.is_preempted, thread.deadline = True, clock.now() + delay
         _switch_thread(thread)
-        thread.is_preempted, thread.deadline = False, None
+        thread.is_preempted = False
+        thread.deadline = None
 
 
 def _program_location(frame: "FrameType | None") -> str:
@@ -337,7 +338,8 @@ def start_new_thread(
     **_: object,
 ) -> int:
     """Replace `_thread.start_new_thread`. The new thread waits until it is scheduled."""
-    thread, started = GuestThread(), _RealLock()
+    thread = GuestThread()
+    started = _RealLock()
     all_threads.append(thread)
     started.acquire()
 
@@ -404,14 +406,17 @@ class Lock:
     def __exit__(self, *_: object) -> None:
         self.release()
 
-    acquire_lock, release_lock, locked_lock = acquire, release, locked
+    acquire_lock = acquire
+    release_lock = release
+    locked_lock = locked
 
 
 class RLock:
     """A replacement for `_thread.RLock`."""
 
     def __init__(self) -> None:
-        self._lock, self._count = Lock(), 0
+        self._lock = Lock()
+        self._count = 0
         self._owner: int | None = None
 
     def acquire(self, blocking: bool = True, timeout: "float | None" = -1) -> bool:
@@ -447,7 +452,9 @@ class RLock:
 
     def _release_save(self) -> "tuple[int, int | None]":
         """Fully release the lock for `Condition.wait`, and return `(recursion count, owner)`."""
-        state, self._count, self._owner = (self._count, self._owner), 0, None
+        state = (self._count, self._owner)
+        self._count = 0
+        self._owner = None
         self._lock.release()
         return state
 
@@ -457,7 +464,9 @@ class RLock:
         self._count, self._owner = state
 
     def _at_fork_reinit(self) -> None:
-        self._lock, self._owner, self._count = Lock(), None, 0
+        self._lock = Lock()
+        self._owner = None
+        self._count = 0
 
 
 _sentinels: dict[int, list[Lock]] = {}  # By thread: the locks to release when it exits.
@@ -477,7 +486,8 @@ class ThreadHandle:
     """A replacement for `_thread._ThreadHandle`, which exists since Python 3.13."""
 
     def __init__(self, ident: "int | None" = None) -> None:
-        self.ident, self._done = ident, False
+        self.ident = ident
+        self._done = False
 
     def is_done(self) -> bool:
         record_step()

@@ -46,7 +46,8 @@ def _fill_random(buffer: int, size: int) -> int:
     return 1
 
 
-_fill_callback, _status_callback = _RandMethod.Fill(_fill_random), _RandMethod.Status(lambda: 1)
+_fill_callback = _RandMethod.Fill(_fill_random)
+_status_callback = _RandMethod.Status(lambda: 1)
 _RAND_METHOD = _RandMethod(bytes=_fill_callback, pseudorand=_fill_callback, status=_status_callback)
 
 
@@ -67,8 +68,10 @@ class _TlsLayer:
         owner: "SSLSocket | None",
         session: "SSLSession | None",
     ) -> None:
-        self._ssl, self._sock = ssl, weakref.ref(sock)
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._ssl = ssl
+        self._sock = weakref.ref(sock)
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context._wrap_bio(
             self._incoming,
             self._outgoing,

@@ -63,7 +63,7 @@ def run_workers(
     verdicts: dict[int, KeyVerdict] = {}
     keys = dict(enumerate(encoded.ops_by_key))
     workers = CheckWorkerPool(2, verdicts.__setitem__, dict.fromkeys(keys, KeyProgress(-1, ())))
-    assert [*workers.iter_decided(model, keys, memory, budget)] == [*verdicts]
+    assert list(workers.iter_decided(model, keys, memory, budget)) == list(verdicts)
     return verdicts, workers
 
 
@@ -115,7 +115,9 @@ def test_caller_is_charged_for_the_workers_cpu_time_but_not_their_idle_time() ->
     def own_time() -> int:
         return time.thread_time_ns() - start
 
-    start, children_before, budget = time.thread_time_ns(), children_time(), default_budget()
+    start = time.thread_time_ns()
+    children_before = children_time()
+    budget = default_budget()
     verdicts, workers = run_workers(StallingModel(), encode_five_keys(), budget)
     assert (len(verdicts), workers.stop_reason) == (5, None)
     assert own_time() < budget.spent - 20 * MS  # Starting the workers takes far more than that.

@@ -61,7 +61,8 @@ def random_history(rng: random.Random, *, keys: int = 1, plain: bool = False) ->
     values = VALUES[:2] if plain else VALUES
     ops: list[Op] = [Op(0, 0, NEMESIS, INFO, "kill")]
     pending: dict[int, Op] = {}
-    time, process = 0, 10
+    time = 0
+    process = 10
     while len(ops) < 80:
         time += rng.choice((0, 0, 1, 3))
         key = rng.choice([UNSET, *VALUES][:keys]) if keys > 1 else UNSET
@@ -95,7 +96,8 @@ def random_history(rng: random.Random, *, keys: int = 1, plain: bool = False) ->
 
 def expected_op_class(call: Call, model: Any, split: str | None) -> Any:
     """Return the `(f, value, result)` that the model should see, or None for an ignored call."""
-    op, completion = call.invoke, call.last_op
+    op = call.invoke
+    completion = call.last_op
     f = model.aliases.get(op.f, op.f)
     op_class: Any = f, freeze(op.value), freeze(completion.value) if call.is_ok else UNKNOWN
     if call.is_failed:

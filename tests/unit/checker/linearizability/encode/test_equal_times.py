@@ -40,7 +40,8 @@ def test_operations_of_different_processes_overlap_at_equal_times() -> None:
 
 def test_per_key_check_keeps_more_process_order_at_equal_times() -> None:
     """Both processes continue at time 5. Without partitioning, only one keeps its order."""
-    x, y = {"key": "x"}, {"key": "y"}
+    x = {"key": "x"}
+    y = {"key": "y"}
     lines = [
         Op(0, 3, 1, INVOKE, "write", 1, **x), Op(1, 4, 0, INVOKE, "write", 2, **y),
         Op(2, 5, 0, OK, "write", 2, **y), Op(3, 5, 1, OK, "write", 1, **x),

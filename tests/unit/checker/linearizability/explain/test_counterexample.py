@@ -31,7 +31,8 @@ def random_history(name: str, seed: int) -> History:
 
 
 def random_collection_history(name: str, seed: int) -> History:
-    rng, model = random.Random(f"cores/{name}/{seed}"), unique_collections.MODELS[name]
+    rng = random.Random(f"cores/{name}/{seed}")
+    model = unique_collections.MODELS[name]
     records = unique_collections.generate_collection_ops(
         rng, model, rng.choice((6, 12)), corruption_probability=0.2
     )
@@ -58,7 +59,8 @@ def counterexample_history(history: History, anomaly: Anomaly) -> History:
         anomaly.violating_op,
         *(op for fold in anomaly.folded_chains for op in fold.ops),
     }
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     return History([op for i, op in enumerate(ops) if i in kept or partner[i] in kept])
 
 
@@ -98,7 +100,8 @@ def test_register_counterexample_has_at_most_six_ops_besides_chains(
 
 @pytest.mark.parametrize("name", ["fifo-queue", "stack", "priority-queue"])
 def test_collection_counterexamples_are_not_linearizable(name: str, seeds: Seeds) -> None:
-    invalid_count, kinds = 0, set()
+    invalid_count = 0
+    kinds = set()
     for history, anomaly in find_anomalies(
         name, (random_collection_history(name, seed) for seed in seeds(60))
     ):
@@ -106,7 +109,7 @@ def test_collection_counterexamples_are_not_linearizable(name: str, seeds: Seeds
         kinds.add(anomaly.kind)
         # Any number of takes may be cited: without its response, each could have taken the element.
         takes = {at for at in anomaly.counterexample if history.ops[at].value is None}
-        shown = {*anomaly.counterexample} - takes | {
+        shown = set(anomaly.counterexample) - takes | {
             at for e in anomaly.edges for at in (e.source, e.target)
         }
         assert anomaly.verified is True and len(shown) <= 8, (anomaly, history.ops)

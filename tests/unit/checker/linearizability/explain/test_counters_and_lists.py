@@ -106,12 +106,12 @@ def test_counter_that_echoes_amounts_causes_no_false_positive(seeds: Seeds) -> N
     """This holds even with very few responses, or with null responses."""
     valid = 0
     for seed in seeds(200):
-        rng, rows, total = random.Random(f"repeats/{seed}"), [], 0
+        rng = random.Random(f"repeats/{seed}")
+        rows = []
+        total = 0
         for i in range(0, 2 * rng.randint(1, 6), 2):
-            amount, outcome = (
-                rng.choice((1, 2, -1)),
-                rng.choice(("read", "ok", "ok", "null", "lost")),
-            )
+            amount = rng.choice((1, 2, -1))
+            outcome = rng.choice(("read", "ok", "ok", "null", "lost"))
             if outcome == "read":
                 rows.append(ok_op(i, i + 1, i, "read", total))
                 continue

@@ -257,7 +257,8 @@ def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) ->
             continue
         checked += 1
         named = set(re.split(", | or ", match[1]))
-        candidates, legal = (None, *range(5)), set()
+        candidates = (None, *range(5))
+        legal = set()
         for value in candidates:
             response = replace(history.ops[at], value=value)
             modified = History([*history.ops[:at], response, *history.ops[at + 1 :]])

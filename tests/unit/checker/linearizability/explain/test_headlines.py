@@ -41,8 +41,12 @@ def read(value: Any) -> tuple[Any, ...]:
     return "read", None, value
 
 
-WRITE_1, WRITE_2, INCREMENT = ("write", 1), ("write", 2), ("increment", 1, None)
-ENQUEUE_1, ENQUEUE_2, DEQUEUE_1 = ("enqueue", 1), ("enqueue", 2), ("dequeue", None, 1)
+WRITE_1 = ("write", 1)
+WRITE_2 = ("write", 2)
+INCREMENT = ("increment", 1, None)
+ENQUEUE_1 = ("enqueue", 1)
+ENQUEUE_2 = ("enqueue", 2)
+DEQUEUE_1 = ("dequeue", None, 1)
 
 HEADLINES = [
     ("register", [WRITE_1, WRITE_2, read(1)], "stale read: n1 returned 1 after 2 had been written"),

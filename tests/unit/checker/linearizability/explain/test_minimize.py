@@ -41,7 +41,8 @@ def random_cases(
 ) -> Iterator[tuple[random.Random, Any, list[Operation]]]:
     """Yield `(rng, model, ops)` for each seed whose random history is not empty."""
     for seed in seeds:
-        rng, model = random.Random(f"shrink/{name}/{seed}"), MODELS[name]()
+        rng = random.Random(f"shrink/{name}/{seed}")
+        model = MODELS[name]()
         ops = encode_first_key(
             linearizability.SmallHistoryGenerator(rng, model, name).generate(max_ops), model
         )
@@ -152,7 +153,8 @@ def test_relaxed_search_linearizes_any_subset_of_valid_history(name: str, seeds:
     for rng, model, ops in random_cases(name, seeds(100)):
         if not are_ops_linearizable(model, ops) or not any(t.is_certain for t in ops):
             continue
-        cuts, rank = HistoryCuts(model, ops), rng.choice([-1, rng.choice(ops).call])
+        cuts = HistoryCuts(model, ops)
+        rank = rng.choice([-1, rng.choice(ops).call])
         cut = cuts.cut_at(rank)
         after = [t for t in ops if t.is_certain and t.call >= rank]
         if not cut.start_states or not after:

@@ -256,7 +256,8 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
         if result.verdict != Verdict.INVALID:
             continue
         model, split = choose_partitioning(history, model, "key")
-        encoded, anomaly = encode_history(history, model, split), result.anomalies[0]
+        encoded = encode_history(history, model, split)
+        anomaly = result.anomalies[0]
         ops = {
             operation.op_id: operation
             for operation in encoded.ops_by_key[encoded.keys.index(anomaly.key)]
@@ -267,10 +268,8 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
             candidate for candidate in anomaly.partial_linearizations if not candidate.assumed
         ):
             checked += 1
-            rejected_op, order = (
-                ops[partial.illegal_next_ops[0].op],
-                [ops[s.op] for s in partial.steps],
-            )
+            rejected_op = ops[partial.illegal_next_ops[0].op]
+            order = [ops[s.op] for s in partial.steps]
             left_out = [
                 operation
                 for operation in updates

@@ -139,11 +139,15 @@ def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
     A response is cited by its row (unless it is marked irrelevant), by a chain between two rows, or
     by a note that covers all operations of its kind.
     """
-    ops, partner, text = explained.history.ops, explained.history.partner, "\n".join(explained.text)
-    shown, responses = printed_rows(explained), {}
+    ops = explained.history.ops
+    partner = explained.history.partner
+    text = "\n".join(explained.text)
+    shown = printed_rows(explained)
+    responses = {}
     for i, row in shown.items():
         if partner[i] >= 0 and IRRELEVANT_RESPONSE_NOTE not in row:
-            op, completion = ops[i], ops[partner[i]]
+            op = ops[i]
+            completion = ops[partner[i]]
             is_bare = re.search(r" ok +\|", row) and op.f != "txn"
             is_noted = re.search(rf"^{op.f} .*process {op.process}\b.* returned ", text, re.M)
             responses[partner[i]] = (
@@ -168,7 +172,8 @@ def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
 
 def keep_responses(history: History, responses: Mapping[int, Op]) -> History:
     """Return the history with `responses`, and all other completions made indeterminate."""
-    ops, partner = history.ops, history.partner
+    ops = history.ops
+    partner = history.partner
     return History(
         [
             op
@@ -181,7 +186,8 @@ def keep_responses(history: History, responses: Mapping[int, Op]) -> History:
 
 def vary_response(explained: ExplainedHistory, at: int) -> Iterator[History]:
     """Yield copies of the history with other well-formed responses to the op at index `at`."""
-    ops, line = explained.history.ops, explained.history.partner[at]
+    ops = explained.history.ops
+    line = explained.history.partner[at]
     invocation = replace(ops[at], index=line, time=ops[line].time)
     values = [None, True, False, *range(-1, 5), *(op.value for op in ops)]
     if invocation.f == "txn":
@@ -363,7 +369,8 @@ def test_failed_operation_is_cited_as_a_response() -> None:
 @pytest.mark.parametrize("name", ["register", "cas-register"])
 def test_stale_read_is_proved_without_a_recheck(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply the shortcut for long histories to short ones, where brute force can verify it."""
-    prove, proofs = ResponseMinimizer._prove_stale_read, []
+    prove = ResponseMinimizer._prove_stale_read
+    proofs = []
 
     def record_proof(minimizer: ResponseMinimizer, completed_ids: set[int]) -> set[int] | None:
         proofs.append(prove(minimizer, completed_ids))
@@ -371,7 +378,8 @@ def test_stale_read_is_proved_without_a_recheck(name: str, monkeypatch: pytest.M
 
     monkeypatch.setattr(ResponseMinimizer, "_prove_stale_read", record_proof)
     monkeypatch.setattr(f"{ResponseMinimizer.__module__}.SHORT_HISTORY_OPS", 0)
-    rng, proved_count = Random(name), 0
+    rng = Random(name)
+    proved_count = 0
     for _ in range(400):
         model, history = random_small_case(name, rng)
         proofs.clear()

@@ -30,9 +30,12 @@ MODEL = MODELS["cas-register"]()
 
 def generate_ops(rng: Random) -> list[Operation]:
     """Generate operations on few values, of which the early ones are mostly timeouts."""
-    ops, value_count, timeout_count = [], rng.randint(2, 3), rng.randint(1, 4)
+    ops = []
+    value_count = rng.randint(2, 3)
+    timeout_count = rng.randint(1, 4)
     for i in range(10):
-        old, new = rng.randrange(value_count), rng.randrange(value_count)
+        old = rng.randrange(value_count)
+        new = rng.randrange(value_count)
         updates = [("write", new, UNKNOWN)] * 2 + [("cas", (old, new), UNKNOWN)]
         observers = [("read", None, old)] * 3 + [("refused", (old, new), UNKNOWN)]
         if i < timeout_count or (i < 9 and rng.random() < 0.1):
@@ -64,7 +67,8 @@ def test_dropping_ops_around_any_kept_ones_preserves_the_verdict(seeds: Seeds) -
     for seed in seeds(150):
         rng = Random(seed)
         ops = generate_ops(rng)
-        cuts, kept = HistoryCuts(MODEL, ops), rng.sample(ops, rng.randint(3, 10))
+        cuts = HistoryCuts(MODEL, ops)
+        kept = rng.sample(ops, rng.randint(3, 10))
         candidate = WindowedFinder(cuts, ops[-1], UnlimitedBudget()).build_candidate(kept)
         is_valid = is_linearizable(cuts.keep_ops(cuts.cut_at(-1), kept))
         assert is_linearizable(candidate) == is_valid, (ops, kept)
@@ -83,8 +87,10 @@ class NoisyHistory:
     """Records a history in which a fifth of the background updates time out."""
 
     def __init__(self, model_name: str, value_count: int) -> None:
-        self.model, self.ops = MODELS[model_name](), list[Op]()
-        self._value_count, self._rng = value_count, Random(0)
+        self.model = MODELS[model_name]()
+        self.ops = list[Op]()
+        self._value_count = value_count
+        self._rng = Random(0)
 
     def record(self, f: str, value: Any, outcome: str = "ok") -> int:
         """Record an operation by a new process, and return its index."""

@@ -63,7 +63,8 @@ def random_small_ops(rng: random.Random, model: Any) -> list[Operation]:
 
 @pytest.mark.parametrize("name", MONITORS)
 def test_monitor_agrees_with_brute_force(name: str, seeds: Seeds) -> None:
-    model, monitor = unique_collections.MODELS[name], MONITORS[name]
+    model = unique_collections.MODELS[name]
+    monitor = MONITORS[name]
     invalid_count = 0
     for seed in seeds(500):
         ops = random_small_ops(random.Random(f"{name}/{seed}"), model)
@@ -107,7 +108,8 @@ def test_monitor_agrees_with_search_on_long_histories(name: str, seeds: Seeds) -
 
     A search linearizes the prefix before the violation, unless too many operations overlap.
     """
-    model, monitor = unique_collections.MODELS[name], MONITORS[name]
+    model = unique_collections.MODELS[name]
+    monitor = MONITORS[name]
     invalid_count = confirmed = 0
     for seed in seeds(50):
         rng = random.Random(f"twin/{name}/{seed}")
@@ -231,7 +233,8 @@ def test_priority_order_violation_is_explained() -> None:
 
 def test_phantom_and_duplicate_takes_are_explained() -> None:
     put = ok_op(0, 1, 0, "enqueue", 4)
-    first, second = take_op(2, 3, 1, "dequeue", 4), take_op(4, 5, 2, "dequeue", 4)
+    first = take_op(2, 3, 1, "dequeue", 4)
+    second = take_op(4, 5, 2, "dequeue", 4)
     assert violation_message("fifo-queue", first) == (
         "dequeue by process 1 returned 4 at 3 ms, which was never put in"
     )

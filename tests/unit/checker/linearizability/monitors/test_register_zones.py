@@ -49,8 +49,13 @@ class OpRatios(NamedTuple):
 def generate_ops(rng: Random, ratios: OpRatios) -> tuple[RegisterColumns, int]:
     """Generate operations from a random linearization, corrupt some, and count the events."""
     call, ret, events = generate_intervals(rng, 0.0)
-    count, state, fresh = len(call), 0, 0
-    kind, old, new, is_done = [READ] * count, [-1] * count, [-1] * count, [False] * count
+    count = len(call)
+    state = 0
+    fresh = 0
+    kind = [READ] * count
+    old = [-1] * count
+    new = [-1] * count
+    is_done = [False] * count
     for rank in range(events):
         for turn in range(3):
             i = rng.randrange(count)
@@ -60,18 +65,24 @@ def generate_ops(rng: Random, ratios: OpRatios) -> tuple[RegisterColumns, int]:
             if is_done[i] or not call[i] < rank <= ret[i]:
                 continue
             is_done[i] = True
-            kind[i], old[i], new[i] = READ, state, -1
+            kind[i] = READ
+            old[i] = state
+            new[i] = -1
             if rng.random() >= ratios.cas:
                 if rng.random() < 0.5:
                     fresh += 1
-                    kind[i], old[i], new[i] = WRITE, -1, fresh
+                    kind[i] = WRITE
+                    old[i] = -1
+                    new[i] = fresh
             elif rng.random() >= ratios.refused:
                 fresh += 1
-                kind[i], new[i] = CAS, fresh
+                kind[i] = CAS
+                new[i] = fresh
             else:
                 compared = rng.randrange(fresh + 1)
                 if compared != state and rng.random() < ratios.silent:
-                    kind[i], old[i] = FAILED_CAS, compared
+                    kind[i] = FAILED_CAS
+                    old[i] = compared
             state = max(state, new[i]) if new[i] >= 0 else state
     for i in range(count):
         if old[i] >= 0 and rng.random() < ratios.wrong:
@@ -118,7 +129,8 @@ def test_zone_kernels_agree_with_brute_force_on_small_keys(ratios: OpRatios, see
         rng = Random(f"zones/{seed}")
         for _ in range(CASES_PER_SEED):
             ops, events = generate_ops(rng, ratios)
-            classes, table = list(range(len(ops.call))), build_transition_table(ops)
+            classes = list(range(len(ops.call)))
+            table = build_transition_table(ops)
             first_bad_rank = find_first_violation(ops.call, ops.ret, classes, table)
             end = rng.randint(events // 2, events)
             found = check_prefix(ops, end)

@@ -67,7 +67,8 @@ def test_set_monitor_agrees_with_brute_force(fs: tuple[str, ...], seeds: Seeds) 
 
 
 def test_full_reads_with_removes_need_a_search() -> None:
-    add, read = Operation("add", 1, 1, 0, 1, 0), Operation("read", None, (1,), 2, 3, 1)
+    add = Operation("add", 1, 1, 0, 1, 0)
+    read = Operation("read", None, (1,), 2, 3, 1)
     remove = Operation("remove", 1, 1, 4, 5, 2)
     model = random_sets.MODEL
     assert registry.select_monitor(model, [add, read]) is not None
@@ -149,7 +150,8 @@ def test_resurrected_element_is_explained() -> None:
 
 
 def test_violation_in_a_projection_is_confirmed_by_brute_force(seeds: Seeds) -> None:
-    model, found_count = random_sets.MODEL, 0
+    model = random_sets.MODEL
+    found_count = 0
     for seed in seeds(500):
         ops = random_small_ops(random.Random(seed), (*GROW_ONLY_OPS, "remove", "read"))
         if seed % 3 == 0:  # Repeat elements.

@@ -56,7 +56,8 @@ def random_ops(rng: Random, name: str) -> list[Operation]:
             listed = tuple(rng.choices(values, k=rng.randrange(3)))
             op_class = take, None, listed if take == "read" else rng.choice((None, *values))
         if rng.random() < 0.25:
-            ret, op_class = FOREVER, (*op_class[:2], rng.choice((UNKNOWN, op_class[2])))
+            ret = FOREVER
+            op_class = (*op_class[:2], rng.choice((UNKNOWN, op_class[2])))
         ops.append(Operation(*op_class, call, ret, i))
     return sorted(ops, key=lambda op: op.call)
 
@@ -65,7 +66,8 @@ def random_ops(rng: Random, name: str) -> list[Operation]:
 def test_searches_agree_with_brute_force(name: str, seeds: Seeds) -> None:
     invalid_count = 0
     for seed in seeds(300):
-        model, ops = MODELS[name](), random_ops(Random(f"repeats/{name}/{seed}"), name)
+        model = MODELS[name]()
+        ops = random_ops(Random(f"repeats/{name}/{seed}"), name)
         valid = are_ops_linearizable(model, ops)
         invalid_count += not valid
         for search, verdict in run_collection_searches(model, ops).items():

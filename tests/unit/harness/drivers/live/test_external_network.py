@@ -30,7 +30,8 @@ def test_nodes_keep_default_ports_only_on_separate_hosts_without_a_base_port(
     config = Mock(system=Mock(ExternalSystem), ports=offered)
     config.system.service_of.return_value.node_settings.ports = {"client": 80, "peer": 81}
     config.driver_options.return_value = LiveOptions(base_port=base_port)
-    first, second = Mock(address="10.77.0.1"), Mock(address="10.77.0.2")
+    first = Mock(address="10.77.0.1")
+    second = Mock(address="10.77.0.2")
     hosts = Mock(by_node={"n1": first, "n2": first if shares_host else second})
     network = ExternalNetwork(config, hosts, {"n1": Mock(), "n2": Mock()})
 

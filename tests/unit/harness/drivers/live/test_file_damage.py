@@ -38,10 +38,12 @@ def test_evidence_matches_the_bytes(data: Path, truncate: bool, seeds: Seeds) ->
             for name, contents in files.items():
                 (data / name).write_bytes(contents)
             reports.append(damage_file(str(data.parent), "*", seed, 5, truncate))
-        report, offsets = reports[0], reports[0]["offsets"]
+        report = reports[0]
+        offsets = reports[0]["offsets"]
         assert reports[1] == report
         (name,) = (name for name in files if (data / name).read_bytes() != files[name])
-        old, new = files[name], (data / name).read_bytes()
+        old = files[name]
+        new = (data / name).read_bytes()
         assert (report["file"], report["size"]) == (name, len(old))
         assert all(old[offset] for offset in offsets)
         if truncate:

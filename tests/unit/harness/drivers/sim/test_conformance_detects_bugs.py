@@ -111,7 +111,8 @@ def _pretend_to_set_clock(self: Any, action: Any) -> ActionResult:
 
 def _shift_timers_with_clock(self: Any, action: Any) -> ActionResult:
     """Set the clock, and wrongly shift pending timers by the same amount."""
-    outcome, node = _original_set_clock(self, action), self.nodes[action.node]
+    outcome = _original_set_clock(self, action)
+    node = self.nodes[action.node]
     for timer in node.timers.values():
         timer.deadline = max(self._sim.now, timer.deadline - getattr(action, "delta", 0))
         self._sim._queue_timer(node, timer, timer.deadline)

@@ -29,7 +29,8 @@ def test_messages_arrive_in_order_without_reordering(
             "a", (("n1", "n2"),), delay=5 * MS, jitter=5 * MS, duplicate=0.5 * duplicate, loss=0.1
         )
     )
-    now, all_arrivals = 0, []
+    now = 0
+    all_arrivals = []
     for gap in gaps:
         now += gap
         arrivals = net.arrival_times(link, now)

@@ -25,7 +25,8 @@ class SerializationOnlySystem(StateMachineSystem):
 
 
 def test_mutation_after_send_or_persist_has_no_effect() -> None:
-    round_trip, numbers = make_effect_round_trip(SerializationOnlySystem()), [1]
+    round_trip = make_effect_round_trip(SerializationOnlySystem())
+    numbers = [1]
     assert round_trip
     sent, persisted = round_trip(
         "n1", [Send("n2", NumbersMessage(numbers)), Persist(NumbersMessage(numbers))]

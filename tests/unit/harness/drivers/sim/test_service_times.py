@@ -187,6 +187,8 @@ def test_same_seed_gives_the_same_run() -> None:
         )
         return run_scenario(SimDriver(), scenario, costs=service_times, seed=seed)
 
-    first, same, other = run(1), run(1), run(2)
+    first = run(1)
+    same = run(1)
+    other = run(2)
     assert first.ops == same.ops and first.driver_result == same.driver_result
     assert first.driver_result.metrics["trace_hash"] != other.driver_result.metrics["trace_hash"]

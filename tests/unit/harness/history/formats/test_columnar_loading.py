@@ -51,7 +51,8 @@ def random_simple_ops(rng: random.Random, size: int = 60) -> list[Op]:
     """Generate a history that the columnar reader supports, with nemesis and watch events."""
     ops: list[Op] = []
     pending: dict[int, Op] = {}
-    time, process = 0, 0
+    time = 0
+    process = 0
     while len(ops) < size:
         time += rng.choice((0, 1, 20, 10**7, 10**9))
         i = len(ops)
@@ -83,7 +84,8 @@ def random_simple_ops(rng: random.Random, size: int = 60) -> list[Op]:
 
 
 def random_value(rng: random.Random) -> Any:
-    first, second = rng.choice((None, *BOUNDARY_INTEGERS)), rng.choice((None, *BOUNDARY_INTEGERS))
+    first = rng.choice((None, *BOUNDARY_INTEGERS))
+    second = rng.choice((None, *BOUNDARY_INTEGERS))
     return rng.choice((first, [first, second]))
 
 
@@ -150,7 +152,8 @@ def encode_with_random_layout(ops: list[Op], rng: random.Random) -> bytes:
         for name in ("id", "at", "é")
     }
     unknown_fields = dict(rng.sample(sorted(unknown_fields.items()), rng.randrange(4)))
-    order, is_mixed = rng.random(), rng.random() < 0.2
+    order = rng.random()
+    is_mixed = rng.random() < 0.2
     comma, colon = rng.choice(((",", ":"), (", ", ": "), (" , ", " : ")))
     lines = []
     for op in ops:
@@ -191,7 +194,8 @@ def load_or_error(path: Path, split_key: bool) -> Any:
 def test_third_party_layouts_load_the_same_by_column_and_by_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    path, accepted = tmp_path / "x.jsonl", 0
+    path = tmp_path / "x.jsonl"
+    accepted = 0
     for seed in seeds(60):
         rng = random.Random(seed)
         data = bytearray(
@@ -219,7 +223,8 @@ def write_long_file(path: Path, *extra_lines: str) -> int:
         The number of lines before `extra_lines`.
     """
     f = "write"
-    lines, size = [], 0
+    lines = []
+    size = 0
     while size < COLUMNAR_MIN_BYTES:
         i = len(lines)
         lines.append(encode_jsonl_line(Op(i, i, 0, OK if i % 2 else INVOKE, f, i // 2)).decode())

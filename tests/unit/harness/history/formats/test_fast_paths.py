@@ -42,7 +42,8 @@ from weaklink.harness.history.integer_encoding import (
 
 
 def parse_without_scanner(data: bytes, source: str) -> Iterator[tuple[int, Any]]:
-    reader, notations = EdnReader(data.decode(), source), NotationTable()
+    reader = EdnReader(data.decode(), source)
+    notations = NotationTable()
     for offset, form in reader.iter_records():
         location = SourceLocation(source, reader.line_number(offset))
         batch = edn_history._convert_entry(form, location, file_loader._EDN_FIELDS, notations)
@@ -51,7 +52,8 @@ def parse_without_scanner(data: bytes, source: str) -> Iterator[tuple[int, Any]]
 
 def renumber_objects(events: EncodedEvents) -> Any:
     """Return the codes of all keys, values and errors, with objects numbered by appearance."""
-    columns, numbers = events.columns, dict[int, str]()
+    columns = events.columns
+    numbers = dict[int, str]()
     codes = [
         *columns.key,
         *columns.value_a,
@@ -136,7 +138,8 @@ def test_time_column_agrees_with_parse_time_ns(seeds: Seeds) -> None:
     )  # fmt: skip
     for seed in seeds(1000):
         rng = Random(seed)
-        cell, unit = mutate_text(rng.choice(examples), rng), 1000 ** rng.randrange(4)
+        cell = mutate_text(rng.choice(examples), rng)
+        unit = 1000 ** rng.randrange(4)
         try:
             expected = parse_time_ns(cell, unit)
         except ValueError:

@@ -91,7 +91,8 @@ def test_history_without_times_uses_line_order(tmp_path: Path) -> None:
 def test_failures_without_a_reason_are_counted(tmp_path: Path, prefix: str) -> None:
     path = tmp_path / "history"
     invocation = f"{prefix}0 :invoke :cas [1 2]\n"
-    plain, nested = f"{prefix}0 :fail :cas [1 2]\n", f"{prefix}0 :fail :cas [1 [2 3]]\n"
+    plain = f"{prefix}0 :fail :cas [1 2]\n"
+    nested = f"{prefix}0 :fail :cas [1 [2 3]]\n"
     with_reason = f"{prefix}0 :fail :cas [1 2] :precondition-failed\n"
     path.write_text(invocation + plain + invocation + with_reason)
     assert describe_assumptions(load(path))[1:] == [

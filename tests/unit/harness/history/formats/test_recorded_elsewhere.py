@@ -13,8 +13,14 @@ from weaklink.checker.workloads import OTHER_CHECKERS
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.history_loader import load
 
-SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
-VALID, INVALID, UNKNOWN, REJECTED = 0, 1, 2, 254
+SERVER = 2
+CLIENT = 3
+PRODUCER = 4
+CONSUMER = 5
+VALID = 0
+INVALID = 1
+UNKNOWN = 2
+REJECTED = 254
 
 
 @pytest.fixture(autouse=True)
@@ -246,7 +252,7 @@ def test_workload_is_checked_from_a_file(
     assert check_text(edn(setup, last.format(good), last.format(bad)), model) == INVALID
 
 
-@pytest.mark.parametrize("model", sorted({*OTHER_CHECKERS} - {"stats", "availability"}))
+@pytest.mark.parametrize("model", sorted(set(OTHER_CHECKERS) - {"stats", "availability"}))
 def test_checker_does_not_pass_a_history_of_another_workload(model: str) -> None:
     model += ":2" if model == "zookeeper-barrier" else ""
     assert check_text(edn("push | 1 | 1", "pop | nil | 2"), model) == UNKNOWN

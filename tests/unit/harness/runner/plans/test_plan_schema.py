@@ -169,7 +169,8 @@ def mutations(section: str) -> Iterator[tuple[str, dict[str, Any]]]:
             if not is_in_section or (identity := option_identity(plan, path)) in seen:
                 continue
             seen.add(identity)
-            label, (*parent, key) = f"{file.name}: {format_path(path)}", path
+            label = f"{file.name}: {format_path(path)}"
+            (*parent, key) = path
             if isinstance(key, str):
                 mutated = deepcopy(plan)
                 value_at(mutated, parent)[f"{key}x"] = value_at(mutated, parent).pop(key)
@@ -197,9 +198,11 @@ def test_schema_and_validator_agree_on_mutated_plans(
     step: int, section: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)
-    disagreements, rejected = [], 0
+    disagreements = []
+    rejected = 0
     for label, plan in islice(mutations(section), 0, None, step):
-        found, is_accepted = error_codes(plan), validator().is_valid(plan)
+        found = error_codes(plan)
+        is_accepted = validator().is_valid(plan)
         rejected += not is_accepted
         if not is_accepted and not found:
             disagreements.append(f"only the schema rejects {label}")

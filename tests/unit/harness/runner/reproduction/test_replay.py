@@ -32,7 +32,8 @@ def run_raft(options: RunOptions = REPLAYING, **keys: Any) -> RunResult:
 
 def crash_leaders(monkeypatch: pytest.MonkeyPatch, *should_crash: bool) -> None:
     """Make each of the next elections crash its winner or not. Later elections succeed."""
-    become_leader, crashes = RaftNode.become_leader, iter(should_crash)
+    become_leader = RaftNode.become_leader
+    crashes = iter(should_crash)
     monkeypatch.setattr(
         RaftNode,
         "become_leader",
@@ -72,7 +73,8 @@ def test_same_failure_with_another_history_names_the_likely_causes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     crash_leaders(monkeypatch, True, True)
-    build_test, seeds = run._build_test, count()
+    build_test = run._build_test
+    seeds = count()
 
     def build_with_new_seed(*args: Any) -> build.RunnableTest:
         test = build_test(*args)

@@ -141,7 +141,8 @@ def test_generated_plan_does_not_leak_a_secret_next_to_a_setting(
 
 @pytest.mark.slow
 def test_fuzzing_varies_size_thresholds_and_leases_of_bundled_systems() -> None:
-    craq, raft = make_plan("craq", driver="sim"), make_plan("raft", driver="sim")
+    craq = make_plan("craq", driver="sim")
+    raft = make_plan("raft", driver="sim")
     plans = [generate_plan([craq], seed) for seed in range(120)]
     assert sum(plan.nodes == 2 for plan in plans) >= 9
     leases = [
@@ -220,7 +221,7 @@ def test_duration_does_not_grow_past_a_fixed_duration() -> None:
 
 
 def test_long_token_in_source_is_scanned_quickly() -> None:
-    assert [*find_source_durations(f"KEY = '{'a' * 1_000_000}'\nLEASE = 2")] == [2 * SECOND]
+    assert list(find_source_durations(f"KEY = '{'a' * 1_000_000}'\nLEASE = 2")) == [2 * SECOND]
 
 
 def test_no_setting_is_named_after_a_secret(

@@ -16,7 +16,8 @@ from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSample
 
 @pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])
 def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> None:
-    plan, kinds = load_plan({"system": system, "workload": "register", "time_limit": "15s"}), set()
+    plan = load_plan({"system": system, "workload": "register", "time_limit": "15s"})
+    kinds = set()
     for seed in range(10):
         sampler = FollowUpSampler(ResolvedPlan(plan), Random(seed))
         faults = [*sampler.sample_network(), *sampler.sample_episodes()]

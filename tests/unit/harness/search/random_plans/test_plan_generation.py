@@ -130,8 +130,8 @@ def test_short_campaigns_cover_all_base_plans_between_them() -> None:
     size = len(base)
     starts = range(0, size * 6_000_000, size * 300_000)
     rounds = [[choose_base_index(base, start + turn) for turn in range(size)] for start in starts]
-    assert all(sorted(order) == [*range(size)] for order in rounds)
-    assert {index for order in rounds for index in order[: size // 2]} == {*range(size)}
+    assert all(sorted(order) == list(range(size)) for order in rounds)
+    assert {index for order in rounds for index in order[: size // 2]} == set(range(size))
     assert sum(choose_base_index(base, seed) == size - 1 for seed in range(3 * size)) == 1
 
 

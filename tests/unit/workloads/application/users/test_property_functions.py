@@ -36,7 +36,8 @@ from weaklink.workloads.application.users.session import ServiceUrls
 
 PROPERTY = PythonProperty("stored", "shop:stored")
 URLS = ServiceUrls("api1", "http://api", {"api1": "http://api"}, {"api": ["api1"]})
-ASKED, RETURNED = 10, 20
+ASKED = 10
+RETURNED = 20
 Function = Callable[[PropertyRun], Any]
 
 
@@ -74,7 +75,8 @@ class Evaluator:
     def assess(
         self, function: Function, orders: Sequence[Order] = (), before: Function | None = None
     ) -> Assessment:
-        log, answers = build_log(orders), []
+        log = build_log(orders)
+        answers = []
         for self._function, operations in ((before or function, OperationLog()), (function, log)):
             context = EvaluationContext(ASKED, operations, ())
             answers.append(self._runner.run(self.inner.evaluate(context)))
@@ -130,7 +132,8 @@ def is_explained(method: str, orders: Sequence[Order], added: Sequence[int]) -> 
 
 def generate_orders(rng: Random) -> list[Order]:
     """Return operations that either send repeating IDs, or receive unique ones."""
-    are_sent, orders = rng.random() < 0.5, []
+    are_sent = rng.random() < 0.5
+    orders = []
     for number in range(1, rng.randint(1, 4) + 1):
         outcome = rng.choice(["ok", "ok", "fail", "info"])
         start, end = rng.choice([(1, 2), (1, 2), (1, 2), (1, 15), (12, 25), (22, 25)])
@@ -151,7 +154,8 @@ def test_assertion_agrees_with_brute_force(evaluator: Evaluator, seeds: Seeds, m
     verdicts = Counter[bool]()
     for seed in seeds(80):
         rng = Random(seed)
-        orders, initial = generate_orders(rng), rng.choice([[], [50], [50, 50]])
+        orders = generate_orders(rng)
+        initial = rng.choice([[], [50], [50, 50]])
         added = [it.id or 90 + n for n, it in enumerate(orders) if rng.random() < 0.7]
         added += rng.choice([[], [], added[:1], [99]])
         assessment = evaluator.assess(compare(initial + added), orders, before=compare(initial))
@@ -171,7 +175,8 @@ def test_operations_are_grouped_by_their_state_when_the_evaluation_began(
         for name in ("acknowledged", "rejected", "open", "operations"):
             found[name] = [order.get("id") for order in getattr(run, name)("order")]
 
-    late, pending = Order("ok", 4, end=15), Order("ok", None, end=None)
+    late = Order("ok", 4, end=15)
+    pending = Order("ok", None, end=None)
     evaluator.assess(function, [Order("ok", 1), Order("fail", 2), Order("info", 3), late, pending])
     assert found == {
         "acknowledged": [1],

@@ -37,9 +37,11 @@ class Shopper(weaklink.User):
     def on_start(self):
         {on_start}
 """
-POST, GET = "self.http.post('/orders')", "self.http.get('/orders')"
+POST = "self.http.post('/orders')"
+GET = "self.http.get('/orders')"
 IN_THREAD = f"import threading; t = threading.Thread(target=lambda: {POST}); t.start(); t.join()"
-REFUSED, RESET = httpx.ConnectError("refused"), httpx.ReadError("reset")
+REFUSED = httpx.ConnectError("refused")
+RESET = httpx.ReadError("reset")
 INJECTED = {"status_code": 503, "headers": {INJECTED_RESPONSE_HEADER: "true"}, "json": {}}
 ENVELOPE = {"status_code": 200, "json": {"errors": [{"message": "no"}], "data": None}}
 Perform = Callable[..., list[Op]]
@@ -64,7 +66,7 @@ def perform(
     monkeypatch.setattr(client, "START_RETRY_DELAY_S", 0)
 
     def perform(body: str, script: Sequence[Any] = (), *, times: int = 1, **parts: str) -> list[Op]:
-        remaining = [*script]
+        remaining = list(script)
 
         def respond(_: object, request: httpx.Request) -> httpx.Response:
             requests.append(request)
@@ -174,7 +176,7 @@ def summarize(op: Op) -> str:
     ],
 )
 def test_outcome(perform: Perform, body: str, script: list[Any], expected: str) -> None:
-    assert [*map(summarize, perform(body, script))] == [expected]
+    assert list(map(summarize, perform(body, script))) == [expected]
 
 
 @pytest.mark.parametrize(
@@ -314,7 +316,8 @@ def test_failed_assertion_shows_its_location_and_values(perform: Perform) -> Non
 def test_abandoned_operation_is_indeterminate_and_sends_nothing_more(
     perform: Perform, monkeypatch: pytest.MonkeyPatch, requests: list[httpx.Request]
 ) -> None:
-    release, threads = threading.Event(), set(threading.enumerate())
+    release = threading.Event()
+    threads = set(threading.enumerate())
     monkeypatch.setattr(session, "UNWIND_TIMEOUT_S", 0)
     monkeypatch.setattr(session.User, "release", release, raising=False)
     try:
@@ -336,7 +339,7 @@ def test_user_logs_in_again_after_its_session_has_expired(
     script = [503, first, 401, second, 201]
     completions = perform(POST, script, times=2, on_start="self.http.post('/login')")
 
-    assert [*map(summarize, completions)] == ["fail status-401", "ok"]
+    assert list(map(summarize, completions)) == ["fail status-401", "ok"]
     assert [it.headers.get("cookie") for it in requests] == [None, None, "sid=a", None, "sid=b"]
 
 
@@ -345,7 +348,7 @@ def test_user_reconnects_after_repeated_exceptions_from_another_client(perform: 
     body = "if self.starts == 1: raise BrokenPipeError"
     completions = perform(body, times=4, on_start=connect)
 
-    assert [*map(summarize, completions)] == [*3 * ["info connection-lost"], "ok"]
+    assert list(map(summarize, completions)) == [*3 * ["info connection-lost"], "ok"]
 
 
 def test_tokens_and_cookies_are_registered_for_redaction(perform: Perform) -> None:
@@ -386,10 +389,13 @@ def test_certain_bug_ends_the_run_at_once(perform: Perform, body: str, message: 
 
 
 def test_possible_bug_ends_the_run_only_if_it_repeats_without_a_success(perform: Perform) -> None:
-    body, empty = f"{POST}.json()['id']", {"status_code": 200, "json": {}}
+    body = f"{POST}.json()['id']"
+    empty = {"status_code": 200, "json": {}}
     complete = {"status_code": 200, "json": {"id": 1}}
 
-    assert {*map(summarize, perform(body, 4 * [empty], times=4))} == {"info unexplained-exception"}
+    assert set(map(summarize, perform(body, 4 * [empty], times=4))) == {
+        "info unexplained-exception"
+    }
     assert len(perform(body, [complete, *9 * [empty]], times=10)) == 10
     assert len(perform(body, 9 * [INJECTED], times=9)) == 9
     with pytest.raises(WorkloadCodeError, match=r"shopper\.py:5: KeyError: 'id'"):

@@ -71,9 +71,11 @@ def random_register_ops(
         elif f == "write":
             argument = result = rng.randrange(4)
         if f in ("cas", "write"):
-            before, state = state, argument[1] if f == "cas" else argument
+            before = state
+            state = argument[1] if f == "cas" else argument
             if rng.random() < unknown:
-                ret, result = float("inf"), UNKNOWN
+                ret = float("inf")
+                result = UNKNOWN
         records.append((call, ret, f, argument, result))
     records.sort(key=lambda record: record[0])
     events = sorted(time for record in records for time in record[:2] if time != float("inf"))
@@ -111,7 +113,8 @@ def test_kernel_ends_at_same_step_as_python_search(seeds: Seeds) -> None:
     ends = []
     for seed in seeds(30):
         rng = random.Random(f"kernel/{seed}")
-        clients, unknown = rng.choice((3, 8, 14)), rng.choice((0.0, 0.05))
+        clients = rng.choice((3, 8, 14))
+        unknown = rng.choice((0.0, 0.05))
         wrong = rng.choice((0.0, 0.4, 0.4))
         ops = random_register_ops(
             rng, 60 if unknown else 120, clients, unknown=unknown, wrong=wrong
@@ -142,8 +145,10 @@ def test_checkpoints_match_a_search_stopped_at_that_step(seeds: Seeds) -> None:
         rng = random.Random(f"marks/{seed}")
         ops = random_register_ops(rng, 120, rng.choice((5, 10)), unknown=rng.choice((0.0, 0.05)))
         key = build_steps(ops).tables
-        max_width, interval = rng.choice((1, 8)), rng.choice((3, 16))
-        search, other = NativeFrontierSearch(key), NativeFrontierSearch(key)
+        max_width = rng.choice((1, 8))
+        interval = rng.choice((3, 16))
+        search = NativeFrontierSearch(key)
+        other = NativeFrontierSearch(key)
         while (
             search.run_slice(7, search.step_count, max_width, TRUNCATE, 1 << 40, interval) == PAUSED
         ):
@@ -164,9 +169,11 @@ def test_search_restarted_at_each_checkpoint_matches_python_search(seeds: Seeds)
     ends = []
     for seed in seeds(30):
         rng = random.Random(f"anew/{seed}")
-        clients, unknown = rng.choice((3, 8)), rng.choice((0.0, 0.05))
+        clients = rng.choice((3, 8))
+        unknown = rng.choice((0.0, 0.05))
         ops = random_register_ops(rng, 60, clients, unknown=unknown, wrong=rng.choice((0.0, 0.4)))
-        search, interval = NativeFrontierSearch(build_steps(ops).tables), rng.choice((1, 3, 16))
+        search = NativeFrontierSearch(build_steps(ops).tables)
+        interval = rng.choice((1, 3, 16))
         end = DONE
         while end == DONE and search.step < search.step_count:
             search.restore(search.checkpoint())
@@ -207,7 +214,8 @@ def test_projected_model_window_fails_only_on_invalid_history(
     dead = 0
     for seed in seeds(30):
         rng = random.Random(f"project/{seed}")
-        clients, wrong = rng.choice((3, 8, 12)), rng.choice((0.0, 0.0, 0.2))
+        clients = rng.choice((3, 8, 12))
+        wrong = rng.choice((0.0, 0.0, 0.2))
         ops = random_register_ops(rng, 60, clients, unknown=rng.choice((0.0, 0.05)), wrong=wrong)
         end = run_python_search(ops)
         key = build_steps(ops).tables
@@ -261,7 +269,8 @@ def test_beam_search_agrees_with_python_search(
     ends = []
     for seed in seeds(40):
         rng = random.Random(f"climb/{seed}")
-        clients, unknown = rng.choice((3, 8, 14)), rng.choice((0.0, 0.05))
+        clients = rng.choice((3, 8, 14))
+        unknown = rng.choice((0.0, 0.05))
         wrong = rng.choice((0.0, 0.4, 0.6))
         ops = random_register_ops(
             rng, 60 if unknown else 120, clients, unknown=unknown, wrong=wrong

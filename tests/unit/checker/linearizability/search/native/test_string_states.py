@@ -55,7 +55,8 @@ def test_table_agrees_with_model_on_random_sequences(seeds: Seeds) -> None:
                 after = model.step(text, f, value, result)
                 assert (after is None) == (states.next[state, c] == ILLEGAL)
                 if after is not None:
-                    text, state = after, int(states.next[state, c])
+                    text = after
+                    state = int(states.next[state, c])
                     legal += 1
                     merged_count += state == MERGED_STATE
     assert legal > 13 * seeds.case_count

@@ -34,7 +34,8 @@ VALUES: tuple[Any, ...] = (None, 0, 1, True, "a", (1,), 2)
 
 def random_op_class(rng: random.Random) -> OpClass:
     f = rng.choice(("read", "read", "write", "cas", "cas", "refused"))
-    value, result = rng.choice(VALUES), rng.choice((UNKNOWN, *VALUES))
+    value = rng.choice(VALUES)
+    result = rng.choice((UNKNOWN, *VALUES))
     if f == "read":
         return f, None, result
     return (f, value, UNKNOWN) if f == "write" else (f, (value, rng.choice(VALUES)), result)
@@ -95,7 +96,8 @@ def test_array_layout_matches_python_scan(seeds: Seeds) -> None:
             op_classes: list[OpClass] = [("acquire", None, None), ("release", None, None)]
             class_of = [c % 2 for c in ops.as_lists()[2]]
             ops = OperationTable(*ops.as_lists()[:2], class_of, ops.as_lists()[3], op_classes)
-        scan, steps = build_scan(model, ops), tabulate_steps(model, ops)
+        scan = build_scan(model, ops)
+        steps = tabulate_steps(model, ops)
         assert steps is not None
         assert_same_layout(steps, scan)
         dropped += sum(op.ret == FOREVER for op in ops) > len(scan.indeterminate)
@@ -116,7 +118,8 @@ def reachable_states(model: Any, states: StateArrays, classes: Sequence[OpClass]
     while todo:
         s = todo.pop()
         for c, op_class in enumerate(classes):
-            after, expected = int(states.next[s, c]), model.step(found[s], *op_class)
+            after = int(states.next[s, c])
+            expected = model.step(found[s], *op_class)
             assert (after < 0) == (expected is None), (found[s], op_class)
             if after >= 0 and after not in found:
                 found[after] = expected

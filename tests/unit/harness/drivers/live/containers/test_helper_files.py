@@ -42,7 +42,8 @@ def test_mirror_leaves_out_pipes_and_excluded_paths(source: Path, tmp_path: Path
 
 
 def test_links_that_a_container_left_are_not_followed(source: Path, tmp_path: Path) -> None:
-    copy, outside = tmp_path / "copy", tmp_path / "outside"
+    copy = tmp_path / "copy"
+    outside = tmp_path / "outside"
     for directory in (copy, outside):
         directory.mkdir()
     (outside / "file").write_text("kept")

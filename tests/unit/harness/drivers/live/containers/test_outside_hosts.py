@@ -22,7 +22,8 @@ def test_engine_resolves_the_names_that_it_may_know(name: str) -> None:
 
 
 def test_address_identifies_the_outside_name() -> None:
-    server, names = NameServer([], []), ["a.example", "b.example", "a.example"]
+    server = NameServer([], [])
+    names = ["a.example", "b.example", "a.example"]
     responses = [server.answer(encode_query(name)) or b"" for name in names]
     assert [server.names[socket.inet_ntoa(it[-4:])] for it in responses] == names
 
@@ -42,7 +43,8 @@ def test_truncated_query_is_left_to_the_engine() -> None:
 
 def test_chains_keys_and_source_code_are_not_bundles() -> None:
     authority = RunAuthority()
-    roots, issued = authority.pem + RunAuthority().pem, authority.issue(["a.example"])
+    roots = authority.pem + RunAuthority().pem
+    issued = authority.issue(["a.example"])
     assert is_ca_bundle(b"# Roots\n" + roots)
     assert not is_ca_bundle(issued[issued.index(b"-----BEGIN CERT") :] + authority.pem)
     assert not is_ca_bundle(issued + roots)
