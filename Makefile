@@ -13,7 +13,7 @@ NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard ha
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test test-slow real check coverage docs bench night claims format constraints clean
+.PHONY: demo test test-slow real check coverage docs reference bench night claims format constraints clean
 
 demo: .venv/ready
 	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live
@@ -45,6 +45,10 @@ docs: .venv/ready-docs
 	@rm -rf build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --conf-dir docs/site --doctree-dir build/doctrees . build/site
 	@echo "open build/site/index.html"
+
+reference: .venv/ready-dev
+	$(BIN)/weaklink schema >docs/reference/plan.schema.json
+	$(BIN)/python -m docs.site.write_references
 
 bench: .venv/ready-dev
 	@for b in $(BENCHMARKS); do echo "== $$b"; $(BIN)/python -m bench.performance.$$b || exit 1; done

@@ -31,6 +31,7 @@ ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "results/README.md"]
 PAGES.remove(ROOT / "CHANGELOG.md")  # It names deprecated commands.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
@@ -76,6 +77,8 @@ class DocumentedCommand(NamedTuple):
 
 def find_commands() -> Iterator[DocumentedCommand]:
     for page in PAGES:
+        if page.name == "cli.md":  # The tests of `--help` check these examples.
+            continue
         blocks = [match.groups() for match in CODE_BLOCK.finditer(page.read_text())]
         for (_, language, text), (_, next_language, output) in pairwise([*blocks, ("", "end", "")]):
             lines = text.replace("\\\n", "").splitlines() if language == "sh" else []
@@ -220,6 +223,13 @@ def test_code_blocks_with_commands_are_marked_sh() -> None:
         for _, language, text in CODE_BLOCK.findall(page.read_text()):
             hidden = re.search(r"^ *(\$ |\.venv/bin/|make |weaklink )", text, re.MULTILINE)
             assert language == "sh" or not hidden, f"{page}: mark this block `sh`:\n{text}"
+
+
+def test_listings_equal_their_files() -> None:
+    listings = [listing for page in PAGES for listing in FILE_LISTING.findall(page.read_text())]
+    assert listings
+    for path, text in listings:
+        assert text == (ROOT / path).read_text(), path
 
 
 def heading_anchors(page: Path) -> set[str]:

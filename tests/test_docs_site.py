@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import weaklink
-from docs.site import api_reference, cli_reference, pages, plan_reference
+from docs.site import api_reference, cli_reference, pages, plan_reference, write_references
 from docs.site.markdown import format_table
 from tests.support.paths import ROOT
 from weaklink import nemesis, systems, workloads
@@ -122,8 +122,15 @@ def test_navigation_has_all_pages_in_the_order_of_the_home_page(tmp_path: Path) 
     assert re.findall(r"/docs/how-to/(\w)", navigation) == ["c", "a", "b"]
 
 
-@pytest.mark.parametrize("name", pages.GENERATED_PAGES)
-def test_generated_page_keeps_its_introduction(name: str) -> None:
+@pytest.mark.parametrize("name", write_references.GENERATORS)
+def test_checked_in_reference_is_current(name: str) -> None:
+    text = (write_references.REFERENCE_DIR / name).read_text(encoding="utf-8")
+    is_current = text == write_references.render_page(name)
+    assert is_current, "run: make reference"
+
+
+def test_api_page_keeps_its_introduction() -> None:
+    name = pages.API_PAGE
     text = (ROOT / f"{name}.md").read_text()
     introduction, placeholder = text.split(pages.GENERATED_MARKER)
     expanded = pages.expand_page(ROOT, name, text)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -25,12 +26,13 @@ def format_cli_reference() -> str:
 
 def _format_command(path: str, command: Any) -> Iterator[str]:
     yield f"### {path}"
-    yield command.help
+    yield inspect.cleandoc(command.help)
     if hasattr(command, "commands"):
         for name, subcommand in command.commands.items():
             yield from _format_command(f"{path} {name}", subcommand)
         return
-    yield f"```\n{' '.join([path, *command.collect_usage_pieces(None)])}\n```"
+    usage = " ".join([path, *command.collect_usage_pieces(None)])
+    yield f"```\nUsage: {usage}\n```"
     # The global options, -q and -v, have no value.
     yield _format_parameters(param for param in command.params if param.expose_value)
     yield "Examples:"

@@ -1,4 +1,4 @@
-"""Add generated Markdown to the pages: the navigation, and the three references."""
+"""Add generated Markdown to the pages: the navigation, and the reference of the Python API."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import re
 from pathlib import Path
 
 from docs.site.api_reference import format_api_reference
-from docs.site.cli_reference import format_cli_reference
-from docs.site.plan_reference import format_plan_reference
 
 HOME_PAGE = "docs/README"
 # Title in the sidebar -> glob of the pages, relative to the repository.
@@ -20,11 +18,7 @@ SECTIONS = {
     "Benchmarks": "docs/benchmarks/**/*.md",
     "Project": "*.md",
 }
-GENERATED_PAGES = {
-    "docs/reference/api": format_api_reference,
-    "docs/reference/cli": format_cli_reference,
-    "docs/reference/plan-keys": format_plan_reference,
-}
+API_PAGE = "docs/reference/api"
 GENERATED_MARKER = "<!-- generated: the site replaces the rest of this page -->"
 
 
@@ -38,8 +32,8 @@ def expand_page(root: Path, name: str, text: str) -> str:
     """
     if name == HOME_PAGE:
         return f"{text}\n{format_navigation(root, text)}"
-    if name in GENERATED_PAGES:
-        return text[: text.index(GENERATED_MARKER)] + GENERATED_PAGES[name]()
+    if name == API_PAGE:
+        return text[: text.index(GENERATED_MARKER)] + format_api_reference()
     return text
 
 

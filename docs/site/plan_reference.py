@@ -34,14 +34,14 @@ def format_plan_reference() -> str:
     schema["properties"]["workload"]["$ref"] = "workload"
     blocks = [_INTRODUCTION, "## Top-level keys", _format_keys(schema)]
     for kind, introduction in _SECTION_INTRODUCTIONS.items():
-        blocks += [f"{_format_target(kind)}\n## {kind.capitalize()}s", introduction]
+        blocks += [f"## {kind.capitalize()}s", introduction]
         blocks += _format_components(kind, definitions)
-    blocks += [f"{_format_target(_DRIVER_OPTIONS)}\n## Driver options"]
+    blocks.append("## Driver options")
     blocks += _format_struct(definitions[_DRIVER_OPTIONS])
     blocks += ["## Nested mappings", "The tables above refer to these types."]
     for name, definition in definitions.items():
         if "properties" in definition and "." not in name and name != _DRIVER_OPTIONS:
-            blocks += [f"{_format_target(name)}\n### {name}", *_format_struct(definition)]
+            blocks += [f"### {name}", *_format_struct(definition)]
     return "\n\n".join(blocks)
 
 
@@ -53,7 +53,8 @@ def _format_components(kind: str, definitions: dict[str, JsonSchema]) -> Iterato
     systems: dict[str, set[str]] = defaultdict(set)
     for selector in selectors:
         for name, struct in _find_cases(definitions[selector]):
-            names[struct] += [] if name in names[struct] else [name]
+            if name not in names[struct]:
+                names[struct].append(name)
             systems[struct].add(selector.partition(".")[2] or "default")
     for struct in sorted(names, key=names.__getitem__):
         title = ", ".join(f"`{name}`" for name in names[struct])
@@ -97,7 +98,7 @@ def _list_alternatives(schema: JsonSchema) -> Iterator[str]:
     members += [schema[branch] for branch in ("else", "then") if branch in schema]
     if "$ref" in schema:
         name = _referenced_name(schema)
-        yield f"[{name}](#{_make_label(name)})"
+        yield f"[{name}](#{_find_anchor(name)})"
     elif "enum" in schema:
         yield from (f"`{_format_value(value)}`" for value in schema["enum"])
     elif members:
@@ -134,9 +135,10 @@ def _referenced_name(schema: JsonSchema) -> str:
     return str(schema["$ref"]).rpartition("/")[2]
 
 
-def _make_label(name: str) -> str:
-    return f"plan-{name.lower()}"
-
-
-def _format_target(name: str) -> str:
-    return f"({_make_label(name)})="
+def _find_anchor(definition: str) -> str:
+    """Return the anchor of the heading that describes a definition of the schema."""
+    if definition in _SECTION_INTRODUCTIONS:
+        return f"{definition}s"
+    if definition == _DRIVER_OPTIONS:
+        return "driver-options"
+    return definition.lower()

@@ -52,7 +52,7 @@ def test_committed_schema_is_current(capsys: pytest.CaptureFixture[str]) -> None
     printed = capsys.readouterr().out
     assert json.loads(printed) == plan_json_schema()
     is_current = printed == SCHEMA_FILE.read_text()
-    assert is_current, "run: weaklink schema > docs/reference/plan.schema.json"
+    assert is_current, "run: make reference"
 
 
 def test_every_option_has_a_description() -> None:
