@@ -58,7 +58,7 @@ class RunAuthority:
         """Return a private key and a certificate for host names and addresses, in PEM format."""
         import trustme
 
-        names = sorted({it for it in hosts if re.fullmatch(CERTIFIABLE_HOST, it)})
+        names = sorted({host for host in hosts if re.fullmatch(CERTIFIABLE_HOST, host)})
         # ECDSA signatures vary in length, which would make simulated runs differ.
         issued = self._authority.issue_cert(*names, key_type=trustme.KeyType.RSA)
         return issued.private_key_and_cert_chain_pem.bytes()

@@ -294,6 +294,12 @@ class LiveClientPool:
                 assert isinstance(effect, ReportState), (
                     f"a client returned an effect that only nodes may use: {effect!r}"
                 )
+        if outputs:
+            self._report_outputs(client, outputs, step)
+
+    def _report_outputs(
+        self, client: LiveClient, outputs: Iterable[CompleteOp | RecordObservation], step: Nanos
+    ) -> None:
         is_admin = client.name in self._admin_completions
         for effect in outputs:
             if is_admin:

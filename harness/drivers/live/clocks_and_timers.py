@@ -55,11 +55,9 @@ class ControllerClock(MonotonicClock):
 
     def start(self, origin: Nanos) -> None:
         """Start counting from `origin`, a reading of the monotonic clock, and detect stalls."""
-        self.origin, self._last_reading, self._suspended_at_start = (
-            origin,
-            time.monotonic_ns(),
-            _read_suspended_time(),
-        )
+        self.origin = origin
+        self._last_reading = time.monotonic_ns()
+        self._suspended_at_start = _read_suspended_time()
 
     def now(self) -> Nanos:
         """Return the nanoseconds since the run started, excluding stalls of the controller."""

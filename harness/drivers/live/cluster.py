@@ -144,7 +144,9 @@ class LiveCluster(ABC):
 
     def watch_triggers(self) -> None:
         """Start watching the nodes' logs and files, if the plan triggers a fault on such events."""
-        for member in self._nodes.values() if self.triggers.has_verb(*PROGRAM_VERBS) else ():
+        if not self.triggers.has_verb(*PROGRAM_VERBS):
+            return
+        for member in self._nodes.values():
             if self.is_stub(member.name):  # It reports each line of its log itself.
                 continue
             if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch_triggers(

@@ -52,7 +52,9 @@ _SIGNAL_POLL_INTERVAL_S = 0.2
 _STATUS_INTERVAL_S = 0.25
 _SESSION_STATUS_INTERVAL_S = 1.25  # A session mostly waits. This is below STALL_THRESHOLD.
 _SESSION_CLEANUP_TIMEOUT_S = 10.0
-BASE_OPEN_FILES, OPEN_FILES_PER_NODE = 30, 2  # The controller needs at least this many.
+# The controller needs at least this many open files.
+BASE_OPEN_FILES = 30
+OPEN_FILES_PER_NODE = 2
 
 
 class LiveDriver:
@@ -279,7 +281,8 @@ class _LiveRun:
     def _on_observation(self, op: Op) -> None:
         """Report an event, such as a new leader, to the interpreter, and execute its commands."""
         self._record_trace()
-        self._observation_count += op.f != "state"  # That event is not recorded.
+        if op.f != "state":  # State reports are not recorded in the history.
+            self._observation_count += 1
         self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
 
     def _record_trace(self) -> None:

@@ -197,7 +197,10 @@ class ExternalCluster(LiveCluster):
         network = self.network
         services = {name: system.service_of(name) for name in self._nodes}
         faults = config.step_faults
-        if any(it.step.receiver == DISK for it in faults) and config.hosts != SIMULATED_BACKEND:
+        if (
+            any(fault.step.receiver == DISK for fault in faults)
+            and config.hosts != SIMULATED_BACKEND
+        ):
             raise InfrastructureError(
                 "syncs and renames are observed only in simulation: use `driver: sim`",
                 code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
@@ -205,15 +208,17 @@ class ExternalCluster(LiveCluster):
         for fault in faults:
             self._check_step_effect(fault)
         check_client_libraries(dict.fromkeys((system, *services.values())))
+
         if config.checkpoint_store:
             self._open_checkpoint_store(config.checkpoint_store)
         tls_stubs = [
             node
-            for node, it in services.items()
-            if isinstance(it, SupportsStubCalls) and any(it.port_tls.values())
+            for node, service in services.items()
+            if isinstance(service, SupportsStubCalls) and any(service.port_tls.values())
         ]
         if tls_stubs:
             self._install_authority(self.authority)
+
         await self._open_hosts()
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions
@@ -221,17 +226,19 @@ class ExternalCluster(LiveCluster):
         await check_upgrades(self.hosts, config)
         await check_fault_programs(self.hosts.controller_host, config.fault_programs)
         await self._disks.select_backend(distinct_hosts(self.hosts))
+
         self.fabric = await select_fabric(
             config, self.hosts, self._options, self.secret, self.failed
         )
         await upload_programs(self._list_uploads(), self.run_directory)
         await self.fabric.open()
         await network.open(self.fabric)
-        has_https = any(it.uses_https for it in network.addresses.values())
+        has_https = any(address.uses_https for address in network.addresses.values())
         if tls_stubs or (has_https and config.intercepts_requests):
             self.stubs.certificate = self._issue_certificate(tls_stubs)
         if config.intercepts_requests:
             await self._open_interception()
+
         self._launcher.operator.check_upgrade_commands(self._nodes)
         startup = self._startup_class(
             system,
@@ -246,18 +253,24 @@ class ExternalCluster(LiveCluster):
         if self._bypass_monitor:
             await self._bypass_monitor.start()
         self.origin = time.monotonic_ns()
+        self._start_monitoring_nodes()
+
+    def _start_monitoring_nodes(self) -> None:
+        """Start to poll each node's role, and to watch for crash loops."""
+        config = self._config
         role_interval_s = self.hosts.capabilities.role_poll_interval_s
         if config.session and config.hosts == SIMULATED_BACKEND:
             role_interval_s = SIMULATED_SESSION_ROLE_INTERVAL_S
         elif config.session:
             role_interval_s = SESSION_ROLE_INTERVAL_S
+
         for member in self._nodes.values():
             self._crash_loops.record_start(member.name, time.monotonic())
             self._supervisor.run_in_background(
                 poll_role(
                     member,
-                    system,
-                    network,
+                    self.system,
+                    self.network,
                     self.roles,
                     role_interval_s,
                     self._adapter_failures,
@@ -967,7 +980,9 @@ class ExternalCluster(LiveCluster):
 
     def find_gaps(self) -> Sequence[Gap]:
         """Return the gaps of the stubs, and one if the leaders of terms could not be observed."""
-        voters = [it for it in self._nodes if self.system.service_of(it).capabilities.has_terms]
+        voters = [
+            node for node in self._nodes if self.system.service_of(node).capabilities.has_terms
+        ]
         return (*self.stubs.find_gaps(), *self._adapter_failures.find_gaps(voters))
 
     async def collect_notes(self) -> Sequence[RunNote]:

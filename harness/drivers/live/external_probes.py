@@ -64,7 +64,8 @@ class ReadinessProbe:
     async def wait_until_ready(self, member: ClusterMember) -> None:
         """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
         settings = self._system.service_of(member.name).node_settings
-        ready_text, started = settings.ready_log_pattern, time.monotonic()
+        ready_text = settings.ready_log_pattern
+        started = time.monotonic()
         awaits_connection = settings.connects_at_startup
         grace_s = min(FIRST_CONNECTION_TIMEOUT_S, settings.startup_timeout_s / 2)
 

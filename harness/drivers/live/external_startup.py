@@ -115,7 +115,8 @@ class StartupSequence:
                 await system.run_setup_task(name, self._network.routes[CLIENTS])
                 return
             except InfrastructureError as error:
-                rejections += is_stage_ready and error.code == ErrorCode.SETUP_REJECTED
+                if is_stage_ready and error.code == ErrorCode.SETUP_REJECTED:
+                    rejections += 1
                 if rejections == MAX_REJECTIONS:
                     raise error.with_context(f"{name} was rejected") from None
                 if time.monotonic() > deadline:

@@ -62,8 +62,11 @@ class ExternalClocks:
         Raises:
             InfrastructureError: If one of the node's `programs` does not support clock faults.
         """
+        if not self._needs_preload:
+            return {}
+
         environment: dict[str, str] = {}
-        for program in programs if self._needs_preload else ():
+        for program in programs:
             try:
                 environment |= await member.host.call(prepare_faketime, member.directory, program)
             except InfrastructureError as error:

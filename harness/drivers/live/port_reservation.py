@@ -82,7 +82,9 @@ class PortReservation:
         Keep the ports bindable for as long as the node is up. A node may open a port late, as
         ZooKeeper does when it becomes the leader.
         """
-        for sock in () if self._is_shared else self._sockets.values():
+        if self._is_shared:
+            return
+        for sock in self._sockets.values():
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(bindable))
 
     def close(self) -> None:

@@ -62,7 +62,7 @@ class SqliteFinder:
             children = []
         except OSError:
             return
-        files[:] = [it for it in files if it not in self._other_files]
+        files[:] = [path for path in files if path not in self._other_files]
         for path in files:
             header = _read(path, len(_MAGIC))
             if header == _MAGIC:
@@ -73,27 +73,32 @@ class SqliteFinder:
             yield from self._search(child)
 
     def _list(self, directory: str) -> tuple[list[str], list[str]]:
+        """Return a directory's possible databases and its subdirectories, cached if unchanged."""
         modified = os.stat(directory).st_ctime if self._uses_timestamps else None
         known, files, children = self._listings.get(directory, (None, [], []))
         if known is None or known != modified:
             is_settled = modified is not None and modified < time.time() - _TIMESTAMP_TICK_S
             with os.scandir(directory) as scan:
-                entries = [it for it in scan if it.name not in _SKIPPED_DIRECTORIES]
-            names = {it.name for it in entries}
+                entries = [entry for entry in scan if entry.name not in _SKIPPED_DIRECTORIES]
+            names = {entry.name for entry in entries}
             if directory not in self._roots and any(map(names.issuperset, _SKIP_MARKERS)):
                 entries = []
-            entries = [it for it in entries if it.path not in self._excluded]
-            files = sorted(it.path for it in entries if it.is_file() and _may_be_database(it.name))
-            children = sorted(it.path for it in entries if it.is_dir(follow_symlinks=False))
+            entries = [entry for entry in entries if entry.path not in self._excluded]
+            files = sorted(
+                entry.path for entry in entries if entry.is_file() and _may_be_database(entry.name)
+            )
+            children = sorted(
+                entry.path for entry in entries if entry.is_dir(follow_symlinks=False)
+            )
             self._listings[directory] = modified if is_settled else None, files, children
         return files, children
 
 
 def find_written_databases(root: str, excluded: Collection[str], since: float) -> list[str]:
     """Return the databases that have changed `since` a time. Paths omit the prefix `root`."""
-    written = list_written_files(f"{root}/", {root + it for it in excluded}, since)
-    paths = {it.removesuffix("-wal") for it in written}
-    return sorted(it.removeprefix(root) for it in paths if _read(it, len(_MAGIC)) == _MAGIC)
+    written = list_written_files(f"{root}/", {root + path for path in excluded}, since)
+    paths = {path.removesuffix("-wal") for path in written}
+    return sorted(path.removeprefix(root) for path in paths if _read(path, len(_MAGIC)) == _MAGIC)
 
 
 def list_written_files(root: str, excluded: Collection[str], since: float) -> Iterator[str]:
@@ -103,8 +108,8 @@ def list_written_files(root: str, excluded: Collection[str], since: float) -> It
         with suppress(OSError):
             status = os.lstat(path := pending.pop())
             if stat.S_ISDIR(status.st_mode):
-                children = (os.path.join(path, it) for it in os.listdir(path))
-                pending += (it for it in children if it not in excluded)
+                children = (os.path.join(path, name) for name in os.listdir(path))
+                pending += (child for child in children if child not in excluded)
             elif stat.S_ISREG(status.st_mode) and status.st_mtime > since:
                 yield path
 
@@ -120,13 +125,15 @@ def _may_be_database(name: str) -> bool:
 
 
 def read_version(path: str, uses_timestamps: bool) -> str:
+    """Return a fingerprint of a database's files, by which a later call detects changes."""
     wal_index = _read(f"{path}-shm", _WAL_INDEX_BYTES)
     parts = _read(path, _HEADER_BYTES), _read(f"{path}-journal"), wal_index or _read(f"{path}-wal")
     numbers = list(map(zlib.crc32, parts))
     for suffix in ("", "-wal"):
         with suppress(FileNotFoundError):
             status = os.stat(path + suffix)
-            numbers += status.st_size, status.st_mtime_ns * uses_timestamps
+            numbers.append(status.st_size)
+            numbers.append(status.st_mtime_ns if uses_timestamps else 0)
     return str(numbers)
 
 

@@ -156,7 +156,8 @@ class StateMachineCluster(LiveCluster):
 
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
         """Kill a node and discard its unsynced log records, or only some of them if `torn`."""
-        killed, member = await self.kill(node), self._nodes[node]
+        killed = await self.kill(node)
+        member = self._nodes[node]
         lost = await clock_disk_faults.discard_unsynced_records(
             member.host.call, Path(member.wal_path), self._rng, torn=torn
         )

@@ -129,9 +129,9 @@ class StdioCluster(LiveCluster):
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return a note if link faults had no effect because the nodes never used the links."""
-        return (
-            RunNote(NoteCode.LINKS_UNUSED, LINKS_UNUSED_NOTE),
-        ) * self._memory_fabric.faulted_links_unused
+        if self._memory_fabric.faulted_links_unused:
+            return (RunNote(NoteCode.LINKS_UNUSED, LINKS_UNUSED_NOTE),)
+        return ()
 
     # Messages
 
@@ -446,8 +446,10 @@ class InMemoryFabric(NetworkFabric):
 
     def transmit(self, link: DirectedLink, latency: Nanos, in_flight: InFlightMessage) -> None:
         """Deliver a message over a link after `latency`, subject to the link's faults."""
-        self._peer_message_count += CLIENTS not in link
+        if CLIENTS not in link:
+            self._peer_message_count += 1
         self._used_links.add(link)
+
         now = time.monotonic_ns()
         arrival = now + latency
         copy_delays: Sequence[int] = [0]
@@ -455,6 +457,7 @@ class InMemoryFabric(NetworkFabric):
             arrival, copy_delays, may_reorder = apply_link_faults(shapes, arrival, self._random)
             if not may_reorder:  # Preserve FIFO order, as TCP does.
                 self._last_arrival[link] = arrival = max(arrival, self._last_arrival.get(link, 0))
+
         if not copy_delays:
             self._log(in_flight, now, arrival, True)
         for copy_delay in copy_delays:

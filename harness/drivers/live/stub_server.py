@@ -179,6 +179,7 @@ class StubServers:
                     f'expects, such as `"{unmatched[0]}": {{json: {{id: 1}}}}`.'
                 )
                 yield Gap(GapCode.STUB_ROUTE_MISSING, message, remedy)
+
             if count := self._malformed_requests[node]:
                 message = (
                     f"the stub {stub.name} received {pluralize(count, 'request')} that it could "
@@ -193,12 +194,11 @@ class StubServers:
                 advice = f"Pass `{{{placeholder}}}` to the application as the URL of this service"
                 if stub.hosts:
                     advice = f"Check that the application uses {' or '.join(stub.hosts)}"
-                yield Gap(
-                    GapCode.STUB_NOT_CALLED,
-                    f"the stub {stub.name} received no calls",
-                    f"{advice}, and add an operation that causes a call."
-                    + f" {_TLS_REMEDY}" * has_tls,
-                )
+                remedy = f"{advice}, and add an operation that causes a call."
+                if has_tls:
+                    remedy += f" {_TLS_REMEDY}"
+                message = f"the stub {stub.name} received no calls"
+                yield Gap(GapCode.STUB_NOT_CALLED, message, remedy)
 
     def _log(self, member: ClusterMember, line: str) -> None:
         """Append a line to a stub's log, and fire the triggers that match it."""
@@ -209,7 +209,12 @@ class StubServers:
 
 
 def _format_log_line(call: StubCall) -> str:
-    outcome = "applied" if call.is_applied else "not applied" if call.route else "no route"
+    if call.is_applied:
+        outcome = "applied"
+    elif call.route:
+        outcome = "not applied"
+    else:
+        outcome = "no route"
     request = " ".join([call.method, *call.path.splitlines()])
     return f"{request} from {call.caller or 'unknown'}: {call.status}, {outcome}"
 
@@ -317,7 +322,8 @@ async def _read_request(http: h11.Connection, connection: StubConnection) -> Stu
     """Return the next complete request, or None if the caller has closed the connection."""
     import h11
 
-    head, body = None, bytearray()
+    head = None
+    body = bytearray()
     while not isinstance(event := http.next_event(), h11.EndOfMessage):
         if isinstance(event, h11.Request):
             head = event

@@ -89,7 +89,8 @@ class _SmtpSession(SMTP):
             return
         await self.push("220 Ready to start TLS")
         self._connection.start_tls(self.tls_context)
-        self.tls_context, self.envelope = None, Envelope()
+        self.tls_context = None
+        self.envelope = Envelope()
 
 
 class _MailHandler:

@@ -51,17 +51,26 @@ async def poll_triggers(
                     return
             if triggers.has_verb(CREATES, WRITES) and member.is_active():
                 current = await _stat_files(host, member.data_dir, capabilities, previous)
-                for path, stat in current.items() if previous not in (None, current) else ():
-                    if (old_stat := (previous or {}).get(path)) != stat:
-                        triggers.on_file_change(
-                            node, path, is_new=old_stat is None or old_stat[0] != stat[0]
-                        )
+                if previous is not None and previous != current:
+                    _report_file_changes(triggers, node, previous, current)
                 previous = current
+
         elapsed_s = time.monotonic() - started
         await asyncio.sleep(
             capabilities.trigger_poll_interval_s
             or max(MIN_POLL_INTERVAL_S, elapsed_s / MAX_DUTY_CYCLE)
         )
+
+
+def _report_file_changes(
+    triggers: TriggerSet, node: str, previous: dict[str, list[int]], current: dict[str, list[int]]
+) -> None:
+    for path, stat in current.items():
+        old_stat = previous.get(path)
+        if old_stat != stat:
+            # The first field is the inode, which changes if the file is replaced.
+            is_new = old_stat is None or old_stat[0] != stat[0]
+            triggers.on_file_change(node, path, is_new=is_new)
 
 
 async def _stat_files(

@@ -28,12 +28,20 @@ class IgnoreRules:
 
     def __init__(self, lines: Iterable[str]) -> None:
         self._rules: list[tuple[bool, Sequence[str]]] = []
-        for line in (it.strip() for it in lines if it.strip() and not it.startswith("#")):
-            is_exception = line.startswith("!")
-            parts = os.path.normpath(line.removeprefix("!").strip()).strip("/").split("/")
-            if not any("[" in it or "\\" in it or ("**" in it and it != "**") for it in parts):
+        for line in lines:
+            pattern = line.strip()
+            if not pattern or line.startswith("#"):
+                continue
+
+            is_exception = pattern.startswith("!")
+            parts = os.path.normpath(pattern.removeprefix("!").strip()).strip("/").split("/")
+            # Go and Python interpret these kinds of patterns differently.
+            is_ambiguous = any(
+                "[" in part or "\\" in part or ("**" in part and part != "**") for part in parts
+            )
+            if not is_ambiguous:
                 self._rules.append((is_exception, parts))
-            elif is_exception:  # Go and Python interpret it differently, so it may match anything.
+            elif is_exception:  # Assume that the exception matches everything.
                 self._rules.append((True, ["**"]))
 
     def ignores_tree(self, path: PurePosixPath) -> bool:
@@ -50,7 +58,7 @@ def _matches(pattern: Sequence[str], parts: Sequence[str], *, or_below: bool) ->
         return not pattern or or_below
     if pattern[0] == "**":
         tails = (parts[index:] for index in range(len(parts)))
-        return or_below or any(_matches(pattern[1:], it, or_below=False) for it in tails)
+        return or_below or any(_matches(pattern[1:], tail, or_below=False) for tail in tails)
     return fnmatchcase(parts[0], pattern[0]) and _matches(pattern[1:], parts[1:], or_below=or_below)
 
 
@@ -78,7 +86,11 @@ def exclude_results(build: Mapping[str, Any], scratch: Path) -> Iterator[dict[st
 
 
 def _stage(context: str, dockerfile: str, target: Path) -> str:
-    """Return a context, or `target` with a copy of it. As in a Compose file, `$$` means `$`."""
+    """Return the path of a build context that contains none of Weaklink's output files.
+
+    If `context` has such files, the other files are copied to `target`. In both the argument and
+    the result, `$$` means `$`, as in a Compose file.
+    """
     root = Path(context.replace("$$", "$"))
     if not (root.is_absolute() and root.is_dir()):  # A URL, or a mistake that Compose reports.
         return context
@@ -86,7 +98,8 @@ def _stage(context: str, dockerfile: str, target: Path) -> str:
         entries = list(_walk(root, PurePosixPath(), _read_rules(root, dockerfile)))
         if not any(is_output for _, is_output in entries):
             return context
-        _copy(root, [PurePosixPath(), *(it for it, is_output in entries if not is_output)], target)
+        user_files = [path for path, is_output in entries if not is_output]
+        _copy(root, [PurePosixPath(), *user_files], target)
     except OSError as error:
         raise InfrastructureError(
             f"cannot copy the build context {root}: {error}; add that path to {IGNORE_FILE}",
@@ -99,13 +112,13 @@ def _read_rules(root: Path, dockerfile: str) -> list[IgnoreRules]:
     """Return the rules of the context, and any of the Dockerfile, which BuildKit prefers."""
     general = root / IGNORE_FILE
     specific = root / f"{dockerfile}{IGNORE_FILE}"
-    needed = [os.path.relpath(it, root) for it in (general, specific, root / dockerfile)]
+    needed = [os.path.relpath(path, root) for path in (general, specific, root / dockerfile)]
     needed.append(os.path.relpath((root / dockerfile).resolve(), root.resolve()))
     texts = [
         path.read_text("utf-8-sig", "surrogateescape") if path.exists() else ""
         for path in ([general, specific] if specific.exists() else [general])
     ]
-    return [IgnoreRules([*text.splitlines(), *(f"!{it}" for it in needed)]) for text in texts]
+    return [IgnoreRules([*text.splitlines(), *(f"!{path}" for path in needed)]) for text in texts]
 
 
 def _walk(
@@ -117,7 +130,7 @@ def _walk(
     outputs = list_outputs(root / directory)
     for entry in list(os.scandir(root / directory)):
         path = directory / entry.name
-        if not all(it.ignores_tree(path) for it in rules):
+        if not all(rule_set.ignores_tree(path) for rule_set in rules):
             yield path, entry.name in outputs
             if entry.name not in outputs and entry.is_dir(follow_symlinks=False):
                 yield from _walk(root, path, rules)

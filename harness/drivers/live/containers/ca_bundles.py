@@ -47,7 +47,8 @@ def is_ca_bundle(content: bytes) -> bool:
         # Some public roots violate RFC 5280.
         with suppress(ValueError, x509.InvalidVersion), warnings.catch_warnings(action="ignore"):
             certificate = x509.load_pem_x509_certificate(match[0])
-            roots += certificate.subject == certificate.issuer
+            if certificate.subject == certificate.issuer:
+                roots += 1
         if roots > 1:
             return True
     return False
@@ -75,7 +76,7 @@ def extend_bundles(api: Any, containers: Iterable[str], certificate: bytes) -> N
                 continue
             if details["Image"] not in _bundles_by_image:
                 _bundles_by_image[details["Image"]] = _scan_container(api, container)
-            mounts = [it["Destination"] for it in details["Mounts"]]
+            mounts = [mount["Destination"] for mount in details["Mounts"]]
             bundles = [
                 bundle
                 for bundle in _bundles_by_image[details["Image"]]
@@ -119,7 +120,9 @@ def _pack(bundles: Iterable[CaBundle], certificate: bytes) -> bytes:
         for bundle in bundles:
             entry = copy.copy(bundle.entry)
             content = bundle.content + b"\n" + certificate
-            entry.type, entry.linkname, entry.size = tarfile.REGTYPE, "", len(content)
+            entry.type = tarfile.REGTYPE
+            entry.linkname = ""
+            entry.size = len(content)
             entry.pax_headers = {}
             archive.addfile(entry, io.BytesIO(content))
     return output.getvalue()

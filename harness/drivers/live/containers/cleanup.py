@@ -95,14 +95,20 @@ def remove_project(address: EngineAddress, project: str, directory: Path | None)
         containers = api.containers(all=True, filters=filters)
         # A node uses the network of a helper, which Podman does not remove before it.
         for is_node in (True, False):
-            selected = [it for it in containers if (NODE_LABEL in it["Labels"]) == is_node]
-            remove_containers(api, [it["Id"] for it in selected])
+            selected = [
+                container
+                for container in containers
+                if (NODE_LABEL in container["Labels"]) == is_node
+            ]
+            remove_containers(api, [container["Id"] for container in selected])
+
         networks = api.networks(filters=filters)
         for network in networks:
             api.remove_network(network["Id"])
         volumes = api.volumes(filters=filters)["Volumes"] or ()
         for volume in volumes:
             api.remove_volume(volume["Name"])
+
         images = api.images(filters=filters)
         if directory:
             shutil.rmtree(directory, ignore_errors=True)

@@ -84,8 +84,8 @@ class ContainerCluster(ExternalCluster):
 
     async def _add_call_hints(self, error: InfrastructureError) -> InfrastructureError:
         """Add the blocked calls, and those that a stub rejected, to a start-up error."""
-        gaps = (it for it in self.stubs.find_gaps() if it.code != GapCode.STUB_NOT_CALLED)
-        hints = [error.info.fields.get("hint"), *(f"{it.message}. {it.remedy}" for it in gaps)]
+        gaps = (gap for gap in self.stubs.find_gaps() if gap.code != GapCode.STUB_NOT_CALLED)
+        hints = [error.info.fields.get("hint"), *(f"{gap.message}. {gap.remedy}" for gap in gaps)]
         with suppress(InfrastructureError):
             hints += await self._outside.describe_calls()
         return error.with_context(hint="\n".join(filter(None, hints))) if any(hints) else error

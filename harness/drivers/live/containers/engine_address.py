@@ -177,7 +177,7 @@ def _list_default_sockets(environment: Mapping[str, str]) -> tuple[str, ...]:
 
 def _find_default_socket() -> EngineAddress:
     sockets = _list_default_sockets(os.environ)
-    present = sorted(filter(os.path.exists, sockets), key=lambda it: not os.access(it, os.W_OK))
+    present = sorted(filter(os.path.exists, sockets), key=lambda path: not os.access(path, os.W_OK))
     if not present:
         raise make_unavailable_error(f"no container engine is running: {START_HINT}")
     return EngineAddress(UNIX_SCHEME + present[0])

@@ -126,7 +126,8 @@ class HelperConnection:
         """Start a function whose first argument is a socket, and return that socket's peer too."""
         if self.loss:
             raise OSError(self.loss)
-        (ours, theirs), tunnel_id = socket.socketpair(), next(self.ids)
+        ours, theirs = socket.socketpair()
+        tunnel_id = next(self.ids)
         ours.settimeout(CALL_TIMEOUT_S)
 
         async def call() -> Any:

@@ -50,7 +50,9 @@ class HelperImage(Struct, frozen=True):
 
 def drop_nested_paths(paths: set[str]) -> list[str]:
     """Return the paths that are not inside another of them, in order."""
-    return sorted(it for it in paths if not any(it.startswith(f"{other}/") for other in paths))
+    return sorted(
+        path for path in paths if not any(path.startswith(f"{other}/") for other in paths)
+    )
 
 
 def _locate_package(name: str) -> Path:
@@ -84,8 +86,8 @@ def import_empty_image(api: Any, directory: Path) -> HelperImage:
 def read_build_context() -> dict[str, bytes]:
     """Return the Dockerfile and the modules that it copies, by their paths."""
     harness = _locate_package("weaklink.harness")
-    modules = sorted(it for name in _COPIED_PACKAGES for it in (harness / name).rglob("*.py"))
-    files = {f"weaklink/harness/{it.relative_to(harness)}": it.read_bytes() for it in modules}
+    modules = sorted(path for name in _COPIED_PACKAGES for path in (harness / name).rglob("*.py"))
+    files = {f"weaklink/harness/{path.relative_to(harness)}": path.read_bytes() for path in modules}
     dockerfile = Path(__file__).with_name("Dockerfile").read_bytes()
     return {"Dockerfile": dockerfile, "weaklink/__init__.py": b"", **files}
 

@@ -137,9 +137,14 @@ def signal_others(name: str) -> int:
         with suppress(ProcessLookupError):
             os.kill(-1, signal.Signals[name])
         states = []
-        for pid in (it for it in os.listdir("/proc") if it.isdigit() and int(it) != os.getpid()):
+
+        for pid in os.listdir("/proc"):
+            if not pid.isdigit() or int(pid) == os.getpid():
+                continue
             with suppress(OSError), open(f"/proc/{pid}/stat") as file:
                 states.append(file.read().rpartition(")")[2].split()[0])
+
+        # The state "T" means stopped, and "Z" means that the process has exited.
         if all((state == "T") == (name == "SIGSTOP") for state in states if state != "Z"):
             return len(states)
         if time.monotonic() > deadline:
@@ -268,7 +273,9 @@ def read_files_ending_with(paths: list[str], end: bytes, max_size: int) -> dict[
     for path in paths:
         status = os.lstat(path)
         if stat.S_ISDIR(status.st_mode):
-            found |= read_files_ending_with([it.path for it in os.scandir(path)], end, max_size)
+            found |= read_files_ending_with(
+                [entry.path for entry in os.scandir(path)], end, max_size
+            )
         elif stat.S_ISREG(status.st_mode) and 2 * len(end) <= status.st_size <= max_size:
             with open(path, "rb") as file:
                 if end in os.pread(file.fileno(), 2 * len(end), status.st_size - 2 * len(end)):
@@ -341,8 +348,8 @@ def find_other_files(roots: list[str], excluded: list[str], age_s: float) -> lis
     from weaklink.harness.drivers.live.sqlite_files import is_database_file, list_written_files
 
     since = time.time() - age_s
-    paths = (it for root in roots for it in list_written_files(root, excluded, since))
-    others = (it for it in paths if not (it.endswith(".pyc") or is_database_file(it)))
+    paths = (path for root in roots for path in list_written_files(root, excluded, since))
+    others = (path for path in paths if not (path.endswith(".pyc") or is_database_file(path)))
     return sorted(map(os.path.basename, others))[:MAX_LISTED_FILES]
 
 
@@ -392,11 +399,11 @@ class NameServer:
     def __init__(self, own_names: Sequence[str], domains: Sequence[str]) -> None:
         self._own_names = {name.lower() for name in own_names}
         self._suffixes = tuple(
-            f".{it.lower().strip('.')}" for it in (*domains, "arpa", "localhost")
+            f".{domain.lower().strip('.')}" for domain in (*domains, "arpa", "localhost")
         )
         self.names: dict[str, str] = {}
         self.counts: dict[str, int] = {}
-        self._domains = [f".{it.lower().strip('.')}" for it in domains]
+        self._domains = [f".{domain.lower().strip('.')}" for domain in domains]
         self._forwarded: dict[str, int] = {}
         self._resolved = {"localhost", *self._own_names}
 
@@ -431,7 +438,7 @@ class NameServer:
         return {name: n for name, n in {**self._forwarded}.items() if name not in self._resolved}
 
     def _remove_domain(self, name: str) -> str:
-        return min((name.removesuffix(it) for it in self._domains), key=len, default=name)
+        return min((name.removesuffix(domain) for domain in self._domains), key=len, default=name)
 
 
 def _parse_question(message: bytes) -> tuple[str, bytes, int]:
@@ -479,8 +486,8 @@ def watch_lookups(own_names: list[str], network: str, mark: int) -> tuple[str, i
     """
     with open("/etc/resolv.conf") as file:
         settings = [(line[0], value) for line in map(str.split, file) for value in line[1:]]
-    resolvers = (it for key, it in settings if key == "nameserver" and ":" not in it)
-    domains = [it for key, it in settings if key in ("search", "domain")]
+    resolvers = (value for key, value in settings if key == "nameserver" and ":" not in value)
+    domains = [value for key, value in settings if key in ("search", "domain")]
     NameServer.current = NameServer(own_names, [network, *domains])
     resolver = next(resolvers, "127.0.0.1")
     return resolver, _start_name_server(resolver, mark)

@@ -92,7 +92,8 @@ class HelperServer:
 
     def _accept(self, listener_id: int) -> None:
         with suppress(OSError):  # The peer has already disconnected.
-            (sock, peer), tunnel_id = self._listeners[listener_id].accept(), next(self._ids)
+            sock, peer = self._listeners[listener_id].accept()
+            tunnel_id = next(self._ids)
             self.tunnel.send(AcceptedConnection(listener_id, tunnel_id, peer))
             self.tunnel.start_task(WindowedTunnelEnd(tunnel_id, self.tunnel).attach(sock))
 

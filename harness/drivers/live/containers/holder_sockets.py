@@ -82,7 +82,8 @@ class TunneledSockets:
     """
 
     def __init__(self, connection: HelperConnection) -> None:
-        self._connection, connection.on_accept = connection, self._on_accept
+        self._connection = connection
+        connection.on_accept = self._on_accept
         self._listeners: dict[int, SocketAddress] = {}
         # The ID and the real peer of each connection, by the peer that the controller sees.
         self._peers: dict[SocketAddress, tuple[int, SocketAddress]] = {}

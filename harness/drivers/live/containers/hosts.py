@@ -90,8 +90,11 @@ class ContainerHost(LocalCallMixin):
         except InfrastructureError as error:
             if error.info.fields.get("errno") != errno.ENOENT:
                 raise
-            message, code = f"program {command[0]!r} was not found", ErrorCode.DEPENDENCY_MISSING
-            raise InfrastructureError(message, code=code, program=command[0]) from None
+            raise InfrastructureError(
+                f"program {command[0]!r} was not found",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                program=command[0],
+            ) from None
         except TimeoutError:
             raise InfrastructureError(
                 f"{self.name}: `{' '.join(command)}` did not finish within {timeout_s:.0f} s",
@@ -136,8 +139,12 @@ class ContainerHosts:
         self.fills_disks = fills_disks
         self.token = reaper.token
         self.controller_host: Host = LocalHost(directory, reaper)
-        self.containers = {it: ContainerHost(it, directory) for it in (*model.identities, CLIENTS)}
-        self.by_node: Mapping[NodeId, Host] = {it: self.containers[it] for it in model.identities}
+        self.containers = {
+            node: ContainerHost(node, directory) for node in (*model.identities, CLIENTS)
+        }
+        self.by_node: Mapping[NodeId, Host] = {
+            node: self.containers[node] for node in model.identities
+        }
         self._project: EngineProject | None = None
         self._is_open = False
         self.authority: RunAuthority | None = None

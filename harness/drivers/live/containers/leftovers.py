@@ -66,20 +66,28 @@ def select_dead_projects(resources: Resources, now: float) -> list[DeadProject]:
     """
     projects = defaultdict[str, list[tuple[str, Mapping[str, Any]]]](list)
     for kind, listing in sorted(resources.items()):
-        for it in listing:
-            projects[(it["Labels"] or {}).get(engine.PROJECT_LABEL, "")].append((kind, it))
+        for resource in listing:
+            name = (resource["Labels"] or {}).get(engine.PROJECT_LABEL, "")
+            projects[name].append((kind, resource))
+
     dead = []
     for name in sorted(filter(_PROJECT_NAME.fullmatch, projects)):
-        containers = [it for kind, it in projects[name] if kind == "container"]
-        helpers = [it for it in containers if engine.NODE_LABEL not in it["Labels"]]
-        if any(it["State"] in ("running", "paused") for it in helpers):
+        containers = [resource for kind, resource in projects[name] if kind == "container"]
+        helpers = [
+            container for container in containers if engine.NODE_LABEL not in container["Labels"]
+        ]
+        if any(helper["State"] in ("running", "paused") for helper in helpers):
             continue
-        labels = [it["Labels"] for _, it in projects[name]]
-        age_s = now - max(int(it.get(engine.CREATED_LABEL, 0)) for it in labels)
-        has_started = helpers[1:] or any(it["Status"].startswith("Exited (0)") for it in helpers)
+
+        labels = [resource["Labels"] for _, resource in projects[name]]
+        age_s = now - max(int(label_set.get(engine.CREATED_LABEL, 0)) for label_set in labels)
+        has_started = len(helpers) > 1 or any(
+            helper["Status"].startswith("Exited (0)") for helper in helpers
+        )
         if has_started or age_s > FIRST_HELPER_TIMEOUT_S:
             directory = unquote(labels[0].get(engine.DIRECTORY_LABEL, ""))
             dead.append(DeadProject(name, Counter(kind for kind, _ in projects[name]), directory))
+
     living = set(filter(_PROJECT_NAME.fullmatch, projects)) - {project.name for project in dead}
     if living:
         return [project for project in dead if not project.name.startswith(STORE_PREFIX)]

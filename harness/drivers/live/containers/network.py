@@ -77,13 +77,17 @@ class ContainerRelays(RelayGroup):
         return self._relays[-1]
 
     def find_real_peer(self, peer: SocketAddress) -> SocketAddress:
-        found = (it.holder.sockets.find_real_peer(peer) for it in self._hosts.containers.values())
+        found = (
+            host.holder.sockets.find_real_peer(peer) for host in self._hosts.containers.values()
+        )
         return next(filter(None, found), peer)
 
     def _drop_incoming_packets(self, writer: asyncio.StreamWriter) -> None:
         peer = writer.get_extra_info("peername")
         hosts = self._hosts.containers.values()
-        if not any(it.holder.sockets.set_remote_option(peer, *DROP_PACKETS_OPTION) for it in hosts):
+        if not any(
+            host.holder.sockets.set_remote_option(peer, *DROP_PACKETS_OPTION) for host in hosts
+        ):
             super()._drop_incoming_packets(writer)
 
     async def _connect(self, link: DirectedLink, target: SocketAddress) -> Streams:
@@ -141,20 +145,29 @@ class ContainerNetwork(ExternalNetwork):
     async def open(self, fabric: NetworkFabric) -> None:
         """Create the relays, and keep the containers from connecting to anything else."""
         hosts = self._hosts
-        self.direct_addresses = self.addresses = {it: self._relay_to(it, it) for it in self._nodes}
+        self.direct_addresses = self.addresses = {
+            node: self._relay_to(node, node) for node in self._nodes
+        }
         clients = {node: self._relay_to(CLIENTS, node) for node in self._nodes}
         self.routes = dict.fromkeys((*self._nodes, CLIENTS), clients)
+
         addresses = [host.address for host in hosts.containers.values()]
-        allowed = None if hosts.model.has_external_network else addresses
-        engine = urlsplit(hosts.project.address.url)
-        guard = nft_rules.format_api_guard(addresses, engine.port if engine.scheme == "tcp" else 0)
+        if hosts.model.has_external_network:
+            allowed = None
+            engine = urlsplit(hosts.project.address.url)
+            api_port = engine.port if engine.scheme == "tcp" else 0
+            guard = nft_rules.format_api_guard(addresses, api_port)
+        else:
+            allowed = addresses
+            guard = ""
+
         await asyncio.gather(
             *(
                 run_nft(
                     host,
                     loopback_nat.UPDATE_COMMAND,
                     nft_rules.format_table(allowed, self._list_intercepted(source))
-                    + guard * hosts.model.has_external_network
+                    + guard
                     + nft_rules.format_redirects(self._create_redirects(source)),
                 )
                 for source, host in hosts.containers.items()
@@ -163,7 +176,7 @@ class ContainerNetwork(ExternalNetwork):
         self._discovery = asyncio.create_task(self._keep_discovering())
 
     async def close(self) -> None:
-        watchers = [it for it in (*self._watchers.values(), self._discovery) if it]
+        watchers = [task for task in (*self._watchers.values(), self._discovery) if task]
         for watcher in watchers:
             watcher.cancel()
         await asyncio.gather(*watchers, return_exceptions=True)
@@ -217,7 +230,8 @@ class ContainerNetwork(ExternalNetwork):
         """Make the relays to these nodes match their open ports, or raise InfrastructureError."""
         async with self._discovery_lock:
             for node in filter(self._list_intercepted, nodes):
-                watcher, ports = self._watchers.get(node), await self.list_open_ports(node)
+                watcher = self._watchers.get(node)
+                ports = await self.list_open_ports(node)
                 if watcher and watcher is self._watchers.get(node):  # It was not killed meanwhile.
                     self._update_relays(node, ports)
             for source, redirects in list(self._pending_redirects.items()):
@@ -294,7 +308,8 @@ class ContainerNetwork(ExternalNetwork):
     def close_relays(self, node: NodeId) -> None:
         if watcher := self._watchers.pop(node, None):
             watcher.cancel()
-            watcher.add_done_callback(lambda it: it.cancelled() or it.exception())
+            # Retrieve any exception, so that asyncio does not log it.
+            watcher.add_done_callback(lambda task: task.cancelled() or task.exception())
         for relays in self._relays_by_port.get(node, {}).values():
             for relay in relays:
                 relay.refuse_connections()
@@ -314,15 +329,19 @@ class ContainerNetwork(ExternalNetwork):
         port = self._hosts.model.ports[member.name]["client"]
         with suppress(OSError), await connect_from(host, (host.address, port)):
             return ""
+
         sockets = await run_in_thread(host.holder.call, helper_main.list_sockets)
         listeners = [
-            it for it in sockets["listeners"] if it[0] not in (DOCKER_RESOLVER, host.address)
+            (address, open_port)
+            for address, open_port in sockets["listeners"]
+            if address not in (DOCKER_RESOLVER, host.address)
         ]
-        if local := [address for address, other in listeners if other == port]:
+        if local := [address for address, open_port in listeners if open_port == port]:
             return (
                 f"it listens on port {port} only at {local[0]}, which no other container can reach"
             )
-        others = " and ".join(map(str, sorted({other for _, other in listeners})))
+
+        others = " and ".join(map(str, sorted({open_port for _, open_port in listeners})))
         remedy = "if that is correct, set its `port` in the plan's `services`"
         if others:
             return f"it listens on port {others} instead of {port}; {remedy}"

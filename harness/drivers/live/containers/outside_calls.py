@@ -69,7 +69,7 @@ class OutsideCallMonitor:
             node == CLIENTS or node in model.containers
         )
         if is_watched:
-            names = [name for it in model.identities.values() for name in it.aliases]
+            names = [name for identity in model.identities.values() for name in identity.aliases]
             arguments = (names, self._hosts.project.name, RELAY_MARK)
             server = await run_in_thread(host.holder.call, helper_main.watch_lookups, *arguments)
             script += "\n".join(self._format_table(*server))
@@ -91,7 +91,7 @@ class OutsideCallMonitor:
         yield "oifname lo accept"
         yield "tcp flags & (syn | ack) != syn accept"
         yield f"meta mark {RELAY_MARK} accept"
-        addresses = ", ".join(it.address for it in hosts.values())
+        addresses = ", ".join(host.address for host in hosts.values())
         yield f"ip daddr != {{ {addresses} }} tcp dport != 53 {_COUNT}"
         for stub in model.stub_hosts:
             ports = ", ".join(map(str, model.ports[stub].values()))
@@ -109,17 +109,23 @@ class OutsideCallMonitor:
         if listing.exit_code:
             message = f"cannot read the blocked connections of {node}: {listing.first_line}"
             raise InfrastructureError(message, code=ErrorCode.HOST_CALL_FAILED)
+
         lookups = await run_in_thread(hosts[node].holder.call, helper_main.list_lookups)
         targets = {address: OutsideCall(node, name) for address, name in lookups["names"].items()}
-        for stub, it in self._hosts.model.stub_hosts.items():
-            targets[hosts[stub].address] = OutsideCall(node, it.names[0], stub=it.service)
+        for stub, stub_host in self._hosts.model.stub_hosts.items():
+            targets[hosts[stub].address] = OutsideCall(
+                node, stub_host.names[0], stub=stub_host.service
+            )
+
         calls = Counter[OutsideCall]()
-        (attempts,) = [it["set"] for it in json.loads(listing.stdout)["nftables"] if "set" in it]
-        for element in (it["elem"] for it in attempts.get("elem", ())):
+        (attempts,) = [
+            entry["set"] for entry in json.loads(listing.stdout)["nftables"] if "set" in entry
+        ]
+        for element in (entry["elem"] for entry in attempts.get("elem", ())):
             address, port = element["val"]["concat"]
             target = targets.get(address, OutsideCall(node, address))
             calls[target._replace(port=port)] += element["counter"]["packets"]
-        for name in sorted(lookups["counts"].keys() - {it.host for it in calls}):
+        for name in sorted(lookups["counts"].keys() - {call.host for call in calls}):
             calls[OutsideCall(node, name)] = lookups["counts"][name]
         return calls
 

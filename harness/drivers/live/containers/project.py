@@ -132,7 +132,9 @@ def _find_bind_source(mount: Mapping[str, Any]) -> str:
 
 def _list_sources(model: ContainerProject, specs: Iterable[ContainerSpec]) -> list[str]:
     """Return the files and trees that are copied, or that these containers mount read-only."""
-    shared = (_find_bind_source(it) for spec in specs for it in spec.config.get("volumes", ()))
+    shared = (
+        _find_bind_source(mount) for spec in specs for mount in spec.config.get("volumes", ())
+    )
     paths = {*map(os.path.realpath, filter(None, shared)), *_find_copy_roots(model)}
     return drop_nested_paths(paths)
 
@@ -140,7 +142,7 @@ def _list_sources(model: ContainerProject, specs: Iterable[ContainerSpec]) -> li
 def _describe_shared_parts(address: EngineAddress, model: ContainerProject) -> object:
     """Return what two runs must have in common to use the same project."""
     sources = _list_sources(model, model.containers.values())
-    inodes = {it: os.path.exists(it) and os.stat(it).st_ino for it in sources}
+    inodes = {path: os.path.exists(path) and os.stat(path).st_ino for path in sources}
     return address, model.identities, model.builds, _find_copy_roots(model), inodes
 
 
@@ -212,7 +214,9 @@ class EngineProject:
         """Use this idle project for `model` if possible, and return whether it is."""
         if _describe_shared_parts(address, model) != self._shared_parts:
             return False
-        if any(it.connection.loss for it in (self.workspace.helper, *self.holders.values())):
+        if any(
+            helper.connection.loss for helper in (self.workspace.helper, *self.holders.values())
+        ):
             return False
         self._model = model
         self._is_idle = False
@@ -238,15 +242,18 @@ class EngineProject:
             if container.image not in self._model.builds:
                 self._inspect_image(container)
         self._build_images()
+
         sources = _list_sources(self._model, self._model.containers.values())
         self._workspace = open_workspace(
             self.api, self.address, self.directory, sources, self._build_helper_image
         )
         with engine_errors("create the network"):
             self.api.create_network(self.name, driver="bridge", labels=self._labels)
+
         identities = {**self._model.identities, CLIENTS: JOB_IDENTITY}
         starts = {
-            node: start_thread(self._start_holder, node, it) for node, it in identities.items()
+            node: start_thread(self._start_holder, node, identity)
+            for node, identity in identities.items()
         }
         wait(starts.values())
         self.holders = {node: start.result() for node, start in starts.items()}
@@ -276,7 +283,7 @@ class EngineProject:
         self._write_files()
         for image, build in self._model.builds.items():
             service = next(
-                it.service for it in self._model.containers.values() if it.image == image
+                spec.service for spec in self._model.containers.values() if spec.image == image
             )
             LOGGER.info("building the image of %s", service)
             with exclude_results(build, self.directory) as staged:
@@ -338,11 +345,12 @@ class EngineProject:
             self._reaper.report_build(process.pid if is_build else 0)
             output = process.communicate()[0].decode(errors="replace")
         self._reaper.report_build(0)
+
         if process.returncode:
             for container in BUILD_CONTAINER_PATTERN.findall(output)[-1:]:
                 with suppress(OSError):  # The classic builder keeps the container of a failed step.
                     self.api.remove_container(container, v=True)
-            lines = [it for it in output.strip().splitlines() if "level=warning" not in it]
+            lines = [line for line in output.strip().splitlines() if "level=warning" not in line]
             raise InfrastructureError(
                 f"cannot {action}",
                 code=ErrorCode.BUILD_FAILED if is_build else ErrorCode.ENGINE_REQUEST_FAILED,
@@ -443,7 +451,7 @@ class EngineProject:
         image = self._inspect_image(spec)
         mounts = (*spec.volumes, *spec.copies, *spec.config.get("volumes", ()))
         targets = {os.path.normpath(mount["target"]) for mount in mounts}
-        targets |= {it.partition(":")[0] for it in spec.config.get("tmpfs", ())}
+        targets |= {entry.partition(":")[0] for entry in spec.config.get("tmpfs", ())}
         declared = [
             {"type": "volume", "source": f"{node}.image{index}", "target": target}
             for index, target in enumerate(sorted(image.get("Volumes") or ()))
@@ -453,6 +461,7 @@ class EngineProject:
             {**mount, "source": f"{self.name}_{mount['source']}"}
             for mount in (*spec.volumes, *declared)
         )
+
         check = spec.health_check
         health = image.get("Healthcheck") or {}
         if check is None:
@@ -462,9 +471,13 @@ class EngineProject:
 
     def _add_trust(self, spec: ContainerSpec) -> ContainerSpec:
         """Return a container that trusts the run's authority, with its image's Java options."""
-        image = (it.partition("=") for it in self._inspect_image(spec).get("Env") or ())
-        variables = {k: v.replace("$", "$$") for k, _, v in image if k == "JAVA_TOOL_OPTIONS"}
+        variables = {}
+        for assignment in self._inspect_image(spec).get("Env") or ():
+            name, _, value = assignment.partition("=")
+            if name == "JAVA_TOOL_OPTIONS":
+                variables[name] = value.replace("$", "$$")
         variables |= spec.config.get("environment") or {}
+
         source = str(self.directory / TRUST_DIRECTORY)
         target = CONTAINER_TRUST_DIRECTORY
         mount = {"type": "bind", "source": source, "target": target, "read_only": True}
@@ -489,15 +502,21 @@ class EngineProject:
 
     def list_disks(self, nodes: Iterable[NodeId]) -> list[str]:
         """Return the names of the volumes in which these nodes can store files durably."""
-        writable = {it["source"] for it in self._list_mounts(nodes) if not it.get("read_only")}
+        writable = {
+            mount["source"] for mount in self._list_mounts(nodes) if not mount.get("read_only")
+        }
         return sorted(writable - self._memory_volumes.keys())
 
     def _list_mounts(self, nodes: Iterable[NodeId]) -> Iterator[Mapping[str, Any]]:
-        return (it for node in nodes if node in self._specs for it in self._specs[node].volumes)
+        return (
+            mount for node in nodes if node in self._specs for mount in self._specs[node].volumes
+        )
 
     @property
     def _memory_volumes(self) -> dict[str, Mapping[str, str]]:
-        return {f"{self.name}_{name}": it for name, it in self._model.memory_volumes.items()}
+        return {
+            f"{self.name}_{name}": options for name, options in self._model.memory_volumes.items()
+        }
 
     def get_storage_helper(self) -> HelperContainer:
         """Return a helper that has all disks of the run. It starts at the first call."""
@@ -507,10 +526,10 @@ class EngineProject:
 
     def list_storage_paths(self, nodes: Sequence[NodeId]) -> list[str]:
         """Return where the storage helper sees the mounts that these nodes can write to."""
-        copies = (it for node in nodes for it in self._specs[node].copies)
+        copies = (mount for node in nodes for mount in self._specs[node].copies)
         return [
             *(f"/volumes/{name}" for name in self.list_disks(nodes)),
-            *(self._locate_copy(it["source"]) for it in copies if not it.get("read_only")),
+            *(self._locate_copy(mount["source"]) for mount in copies if not mount.get("read_only")),
         ]
 
     def inspect_node(self, node: NodeId, age_s: float) -> tuple[list[str], list[str]]:
@@ -520,9 +539,9 @@ class EngineProject:
             InfrastructureError: If its container is not running.
         """
         spec = self._specs[node]
-        disks = (it for it in spec.volumes if it["source"] not in self._memory_volumes)
-        read_only = (it for it in spec.config.get("volumes", ()) if it["type"] == "bind")
-        mounts = [os.path.normpath(it["target"]) for it in (*disks, *spec.copies, *read_only)]
+        disks = (mount for mount in spec.volumes if mount["source"] not in self._memory_volumes)
+        read_only = (mount for mount in spec.config.get("volumes", ()) if mount["type"] == "bind")
+        mounts = [os.path.normpath(mount["target"]) for mount in (*disks, *spec.copies, *read_only)]
         settings = {"PidMode": f"container:{self.containers[node]}", "CapAdd": ["SYS_PTRACE"]}
         inspect = helper_main.inspect_container
         paths, programs = self.helpers.call_once(inspect, mounts, age_s, **settings)
@@ -543,7 +562,9 @@ class EngineProject:
         """Return the path of the run's copy of a bind mount's source."""
         path = os.path.realpath(source)
         index, root = next(
-            it for it in enumerate(self._copy_roots) if f"{path}/".startswith(f"{it[1]}/")
+            (index, root)
+            for index, root in enumerate(self._copy_roots)
+            if f"{path}/".startswith(f"{root}/")
         )
         return f"{self._copy_directory}/copy{index}{path.removeprefix(root)}"
 
@@ -563,7 +584,7 @@ class EngineProject:
         helper.call(helper_main.ensure_exists, self._copy_directory)
         for root in self._copy_roots:
             try:
-                skipped = [prefix + it for it in excluded]
+                skipped = [prefix + path for path in excluded]
                 helper.call(helper_main.mirror, prefix + root, self._locate_copy(root), skipped)
             except InfrastructureError as error:
                 raise error.with_context(f"cannot copy the bind mount {root}") from None
@@ -625,7 +646,9 @@ class EngineProject:
                 all=True, filters={"label": f"{PROJECT_LABEL}={self.name}"}
             )
         self.containers = {
-            it["Labels"][NODE_LABEL]: it["Id"] for it in listed if NODE_LABEL in it["Labels"]
+            container["Labels"][NODE_LABEL]: container["Id"]
+            for container in listed
+            if NODE_LABEL in container["Labels"]
         }
 
     def wipe(self, node: NodeId) -> int:

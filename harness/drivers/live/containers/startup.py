@@ -54,7 +54,7 @@ class ContainerStartup(StartupSequence):
         first, *others = self._errors.values()
         for error in others:
             error.info.fields.pop("log_path", None)
-        lines = [first.info.fields.get("hint"), *(f"Also, {it.info}" for it in others)]
+        lines = [first.info.fields.get("hint"), *(f"Also, {error.info}" for error in others)]
         if self._skipped:
             lines.append(
                 f"Not started, because a dependency failed: {', '.join(sorted(self._skipped))}"
@@ -63,7 +63,13 @@ class ContainerStartup(StartupSequence):
 
     async def _bring_up(self, name: str) -> None:
         dependencies = self._project.dependencies[name]
-        await asyncio.gather(*(self._wait_for(name, *it) for it in dependencies.items()))
+        await asyncio.gather(
+            *(
+                self._wait_for(name, dependency, condition)
+                for dependency, condition in dependencies.items()
+            )
+        )
+
         self._first_attempts.add(name)
         try:
             if dependencies.keys() & {*self._errors, *self._skipped}:
@@ -79,6 +85,7 @@ class ContainerStartup(StartupSequence):
                 await self._run_setup_task(name, asyncio.gather())
         except InfrastructureError as error:
             self._errors[name] = error
+
         self._first_attempts.discard(name)
         self._started[name].set()
         self._ready[name].set()
@@ -127,7 +134,9 @@ class ContainerStartup(StartupSequence):
                     raise
                 status = error.info.fields.get("exit_status")
                 self._first_attempts.discard(name)
-                unexplained_exits += not self._first_attempts  # It may wait for any of those.
+                # While other services are starting, this one may have exited for lack of them.
+                if not self._first_attempts:
+                    unexplained_exits += 1
                 gives_up = unexplained_exits >= MAX_UNEXPLAINED_EXITS or time.monotonic() > deadline
                 if gives_up or not (settings.restart_on_exit and limits.allow(status, restarts)):
                     raise

@@ -34,7 +34,10 @@ class TrialStartup(ContainerStartup):
         await super().run(nodes, job_host)
         self._is_final = True
         await asyncio.gather(
-            *(self._wait_for_upstream(*it) for it in self._project.published_ports.values())
+            *(
+                self._wait_for_upstream(*upstream)
+                for upstream in self._project.published_ports.values()
+            )
         )
         await asyncio.gather(*map(self._wait_again, nodes.values()))
         self._raise_errors()
@@ -81,8 +84,10 @@ class TrialStartup(ContainerStartup):
         return None
 
     async def _watch(self, node: NodeId, process: ContainerProcess) -> None:
+        """Wait until a node listens on its ports, becomes idle, or exits."""
         declared = set(self._project.ports[node].values())
-        since, cpu_time_s = time.monotonic(), await run_in_thread(process.read_cpu_time_s)
+        since = time.monotonic()
+        cpu_time_s = await run_in_thread(process.read_cpu_time_s)
         while not process.exited.is_set():
             await asyncio.sleep(POLL_INTERVAL_S)
             if process.find_health_problem():
@@ -90,10 +95,12 @@ class TrialStartup(ContainerStartup):
             ports = await self._network.list_open_ports(node)
             if ports and ports >= declared and (declared or not self._is_final):
                 return
+
             expects_port = declared and not (ports or self._is_final)
             elapsed_s = time.monotonic() - since
             if elapsed_s > (EXPECTED_PORT_TIME_S if expects_port else IDLE_TIME_S):
-                before_s, cpu_time_s = cpu_time_s, await run_in_thread(process.read_cpu_time_s)
+                before_s = cpu_time_s
+                cpu_time_s = await run_in_thread(process.read_cpu_time_s)
                 if cpu_time_s - before_s < MAX_IDLE_LOAD * elapsed_s:
                     return
                 since = time.monotonic()
@@ -134,4 +141,5 @@ class TrialCluster(ContainerCluster):
         """Return the variables of a node's container, including those that its image sets."""
         project = self.hosts.project
         details = await run_in_thread(project.api.inspect_container, project.containers[node])
-        return dict(it.partition("=")[::2] for it in details["Config"].get("Env") or ())
+        assignments = (entry.partition("=") for entry in details["Config"].get("Env") or ())
+        return {name: value for name, _, value in assignments}

@@ -57,11 +57,13 @@ class SharedWorkspace:
             on_error.callback(api.remove_image, image.name, force=True)
             self.helpers = HelperFactory(api, address, image, directory)
             on_error.callback(self.helpers.close)
-            paths = {self.source_prefix + it: it for it in sources if os.path.exists(it)}
+            paths = {
+                self.source_prefix + source: source for source in sources if os.path.exists(source)
+            }
             mounts = [make_bind(source, target) for target, source in paths.items()]
             self.helper = self.helpers.start(_HELPER_NAME, mounts)
             on_error.callback(self.helpers.remove, self.helper)
-            paths |= {it: it for it in image.mounted_paths}
+            paths |= {path: path for path in image.mounted_paths}
             identify = helper_main.identify_files
             if self.helper.call(identify, list(paths)) != identify(list(paths.values())):
                 raise OSError("it has other files at the same paths")
@@ -139,17 +141,21 @@ class FileUploader:
         new = dict(_list_versions(roots, excluded))
         if old == new:
             return
+
+        changed = [path for path in new if new[path] != old.get(path)]
+        # The helper removes these first. A path that is still a directory keeps its contents.
         stale = [
             os.fsencode(path)
             for path, version in old.items()
             if new.get(path) != version
             and not (path in new and stat.S_ISDIR(version[0]) and stat.S_ISDIR(new[path][0]))
         ]
+
         stream, done = self._connection.open_stream(helper_main.extract, self._prefix, stale)
         # If the helper stops reading, `done` has the reason.
         with suppress(ConnectionError), stream, stream.makefile("wb") as file:
             with tarfile.open(fileobj=file, mode="w|", format=tarfile.GNU_FORMAT) as archive:
-                for path in (it for it in new if new[it] != old.get(it)):
+                for path in changed:
                     with suppress(FileNotFoundError):
                         archive.add(path, recursive=False)
         done.result(CALL_TIMEOUT_S)
@@ -166,4 +172,6 @@ def _list_versions(
             if path not in excluded and stat.S_IFMT(status.st_mode) in _COPIED_KINDS:
                 yield path, (status.st_mode, status.st_size, status.st_ctime_ns)
                 if stat.S_ISDIR(status.st_mode):
-                    yield from _list_versions([f"{path}/{it}" for it in os.listdir(path)], excluded)
+                    yield from _list_versions(
+                        [f"{path}/{name}" for name in os.listdir(path)], excluded
+                    )

@@ -38,8 +38,10 @@ def apply_power_loss(
         )
         # The common case. Avoid loading large files.
         if _have_same_contents(synced_path, current_path):
-            synced_files += synced_path.stat().st_size > 0
+            if synced_path.stat().st_size > 0:
+                synced_files += 1
             continue
+
         surviving = synced_path.read_bytes()
         current = current_path.read_bytes()
         length = max(len(current), len(surviving))
@@ -53,9 +55,10 @@ def apply_power_loss(
         ):
             synced_path.write_bytes(partial)
             surviving = partial
-            torn_files = torn_files + 1
+            torn_files += 1
         lost_files += 1
         lost_bytes += max(0, len(current) - len(surviving))
+
     extra = {"torn": torn_files, "synced": synced_files}
     return {
         "files": lost_files,

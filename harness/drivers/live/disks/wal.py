@@ -486,19 +486,23 @@ def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, in
         data = path.read_bytes()
     except FileNotFoundError:
         return {"lost": 0}
+
     slots = read_slots(str(path.with_name(DISK_CONTROL_FILE)), 6)
-    end = synced = (
-        min(slots[SYNCED_SIZE_SLOT], len(data))
-        if path.stat().st_ino == slots[INODE_SLOT]
-        else len(data)
-    )
+    if path.stat().st_ino == slots[INODE_SLOT]:
+        synced = min(slots[SYNCED_SIZE_SLOT], len(data))
+    else:
+        synced = len(data)
+
     record_ends = _find_record_ends(data)
+    end = synced
     if torn and synced < len(data):
         end = synced + int(fraction * (len(data) - synced))
-        end += end in record_ends or end == synced
+        if end in record_ends or end == synced:
+            end += 1  # A torn write ends inside a record.
+
     os.truncate(path, end)
     lost = sum(record_end > end for record_end in record_ends)
-    return {"lost": lost, **({"torn": 1} if end > synced else {})}
+    return {"lost": lost, "torn": 1} if end > synced else {"lost": lost}
 
 
 def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]:
@@ -513,11 +517,12 @@ def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]
     path = Path(wal_path)
     data = path.read_bytes() if path.exists() else b""
     record_ends = _find_record_ends(data)
-    count = len(record_ends) - (not last)
+    count = len(record_ends) if last else len(record_ends) - 1
     if count < 1:
         raise InfrastructureError(
             "the node's log has too few records to corrupt one", code=ErrorCode.TOO_FEW_RECORDS
         )
+
     index = count - 1 if last else int(position * count)
     start = record_ends[index - 1] if index else 0
     offset = (start + RECORD_HEADER.size + record_ends[index]) // 2

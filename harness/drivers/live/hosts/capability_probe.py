@@ -94,7 +94,8 @@ def probe_host() -> dict[str, list[str]]:
         try:
             is_available, detail = run_probe()
         except (OSError, subprocess.SubprocessError) as error:
-            is_available, detail = False, str(error)
+            is_available = False
+            detail = str(error)
         findings[name] = ["yes" if is_available else "no", detail]
     return findings
 

@@ -22,7 +22,10 @@ from weaklink.harness.history.node_state import NodeId
 T = TypeVar("T")
 
 SIGNAL_TIMEOUT_S = 5.0  # How long a signal may need to take effect.
-STOPPED, RUNNING, KILLED = "stopped", "running", "gone"  # See ProcessHandle.set_state.
+# The states for `ProcessHandle.set_state`.
+STOPPED = "stopped"
+RUNNING = "running"
+KILLED = "gone"
 
 
 class ProcessSpec(Struct, frozen=True, kw_only=True):

@@ -6,7 +6,9 @@ import ctypes
 import os
 
 LIBC = ctypes.CDLL(None, use_errno=True)
-PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434  # The same on every architecture.
+# These system call numbers are the same on every architecture.
+PIDFD_SEND_SIGNAL = 424
+PIDFD_OPEN = 434
 
 
 def call_libc(name: str, *args: object) -> int:

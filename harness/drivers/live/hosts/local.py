@@ -436,8 +436,9 @@ class ReaperProcess:
         self._supervisor = threading.Thread(target=self._supervise, daemon=True)
         self._supervisor.start()
         self.mark = self.create_mark()
-        for segment in shared_memory.list_segments() if removes_shared_memory else ():
-            self._send(b"=%s\n" % segment.encode())
+        if removes_shared_memory:
+            for segment in shared_memory.list_segments():
+                self._send(b"=%s\n" % segment.encode())
 
     def _spawn(self) -> None:
         """Start the helper process that cleans up if the controller dies, with a pipe to it."""

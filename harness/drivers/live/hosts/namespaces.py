@@ -116,6 +116,7 @@ class NamespaceHosts:
                 f"hosts: namespaces: {len(self._node_hosts)} nodes do not fit in a /24 subnet",
                 code=ErrorCode.NETWORK_SETUP_FAILED,
             )
+
         self._controller.address = self._controller.controller_address = str(
             self._subnet[CONTROLLER_HOST_NUMBER]
         )
@@ -127,13 +128,12 @@ class NamespaceHosts:
                 f"{MANAGEMENT_SUBNET_PREFIX}.{CONTROLLER_HOST_NUMBER}",
             )
         ]
+
         try:
             unshare.leave_host_network()
             for i, host in enumerate(self._node_hosts.values(), 1):
-                host.address, host.controller_address = (
-                    str(self._subnet[i]),
-                    self._controller.address,
-                )
+                host.address = str(self._subnet[i])
+                host.controller_address = self._controller.address
                 host.netns_fd = unshare.create_netns()
                 netns_path = f"/proc/{os.getpid()}/fd/{host.netns_fd}"
                 lines += [f"link add node{i} type veth peer name eth0 netns {netns_path}"]
@@ -144,6 +144,7 @@ class NamespaceHosts:
                 code=ErrorCode.NETWORK_SETUP_FAILED,
                 errno=error.errno,
             ) from None
+
         await self._run_ip_batch(self._controller, lines)
         nodes = zip(self._node_hosts.values(), self.management_addresses.values(), strict=True)
         await asyncio.gather(

@@ -118,7 +118,9 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
 def may_belong_to_child(pid: int, port: int) -> bool:
     """Return whether a process has children, and has not itself connected from a TCP port."""
     with contextlib.suppress(OSError):  # Reading the table of sockets takes much longer.
-        paths = [f"/proc/{pid}/task/{it}/children" for it in os.listdir(f"/proc/{pid}/task")]
+        paths = [
+            f"/proc/{pid}/task/{thread}/children" for thread in os.listdir(f"/proc/{pid}/task")
+        ]
         if os.path.exists(paths[0]) and not any(map(_read_proc_file, paths)):
             return False
     sockets = _find_sockets(pid, port)

@@ -85,14 +85,16 @@ class BypassMonitor:
     async def start(self) -> None:
         """Forget the traffic so far, which belongs to the startup of the system."""
         await self.install_counters()
-        self._samplers = [asyncio.create_task(self._sample_unix_sockets(it)) for it in self._nodes]
+        self._samplers = [
+            asyncio.create_task(self._sample_unix_sockets(node)) for node in self._nodes
+        ]
 
     async def _sample_unix_sockets(self, node: MonitoredNode) -> None:
         paths: list[str] = []
         with suppress(InfrastructureError):  # The host is lost, which `list_flows` reports.
             while True:
                 paths += await node.unix_table.wait_for_peers(paths)
-                flows = (TrafficFlow(TrafficKind.UNIX_SOCKET, node.service, it) for it in paths)
+                flows = (TrafficFlow(TrafficKind.UNIX_SOCKET, node.service, path) for path in paths)
                 self._unix_flows |= dict.fromkeys(flows)
 
     async def list_flows(self) -> list[TrafficFlow]:

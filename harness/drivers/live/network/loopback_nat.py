@@ -58,6 +58,7 @@ def format_nat_table(
     """
     own_set = f"{{ {', '.join(own_addresses)} }}"
     syn_match = "tcp flags & (syn | ack) == syn"
+    input_rules = ["iifname != lo snat to 127.0.0.1"] if hide_source else []
     chains = {
         "type nat hook prerouting priority -100": [
             *(f"ip daddr {own_set} socket wildcard {wildcard} accept" for wildcard in (0, 1)),
@@ -69,7 +70,7 @@ def format_nat_table(
         "type nat hook postrouting priority 100": [
             f"ip saddr {LOOPBACK_NETWORK} oifname != lo masquerade"
         ],
-        "type nat hook input priority 100": ["iifname != lo snat to 127.0.0.1"] * hide_source,
+        "type nat hook input priority 100": input_rules,
         "type filter hook output priority 0": [
             f"{syn_match} add @asked {{ ip daddr . tcp dport }}"
         ],

@@ -246,7 +246,10 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         is_client_link = CLIENTS in link
         address = host.controller_address if is_client_link else self._get_address(source)
         node = source if target == CLIENTS else target
-        port = self._ports[node][is_client_link] if self._match_ports else 0
+        port = 0
+        if self._match_ports:
+            peer_port, client_port = self._ports[node]
+            port = client_port if is_client_link else peer_port
         return host, tc_nft_commands.PacketMatch(
             direction,
             address,

@@ -42,7 +42,11 @@ NETLINK_SOCK_DIAG = 4
 SOCK_DIAG_BY_FAMILY = 20
 NLM_F_REQUEST = 1
 SKF_NET_OFF = 0xFFF00000  # The offset of the IP header for a BPF filter.
-BPF_LOAD, BPF_AND, BPF_JEQ, BPF_RET = 0x20, 0x54, 0x15, 0x06  # Classic BPF opcodes.
+# Classic BPF opcodes.
+BPF_LOAD = 0x20
+BPF_AND = 0x54
+BPF_JEQ = 0x15
+BPF_RET = 0x06
 
 
 class SynPattern(Struct, frozen=True):

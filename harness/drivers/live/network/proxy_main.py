@@ -37,7 +37,8 @@ from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults
 
-BASE_OPEN_FILES, OPEN_FILES_PER_LINK = 16, 3  # A link has a listener and two connections.
+BASE_OPEN_FILES = 16
+OPEN_FILES_PER_LINK = 3  # A link has a listener and two connections.
 
 
 class ProxyConnection(asyncio.Protocol):

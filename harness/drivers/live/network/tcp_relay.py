@@ -143,7 +143,8 @@ class TcpRelay:
     def _replace_listener(self) -> None:
         listener = self._bind(self._address)
         self._close_listener()
-        self._listener, self._blackhole = listener, peer_identity.SynBlackhole(listener)
+        self._blackhole = peer_identity.SynBlackhole(listener)
+        self._listener = listener
 
     def close(self) -> None:
         """Stop listening, and release the port."""

@@ -283,7 +283,8 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
         if isinstance(action, DropLinks):
             new_links = [link for link in action.links if not self._find_partitions(link)]
             self._cut_at |= dict.fromkeys(new_links, time.monotonic())
-        self._active_faults[action.tag], self._counts[action.tag] = action, Counter()
+        self._active_faults[action.tag] = action
+        self._counts[action.tag] = Counter()
         self._update_relays()
         self._drop_baselines[action.tag] = {relay: relay.dropped for relay in self._relays}
 

@@ -8,7 +8,9 @@ from collections.abc import Collection
 from typing import Protocol
 
 SAMPLE_INTERVAL_S = 0.002
-_STREAM_TYPES, _UNCONNECTED = ("0001", "0005"), "01"  # As in /proc/net/unix.
+# Values of the columns "Type" and "St" in /proc/net/unix.
+_STREAM_TYPES = ("0001", "0005")
+_UNCONNECTED = "01"
 # The C library looks up hosts and users through the sockets in these directories.
 _NAME_SERVICES = ("/run/nscd/", "/run/systemd/", "/run/avahi-daemon/", "/lib/sss/")
 

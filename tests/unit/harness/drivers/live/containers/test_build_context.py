@@ -29,7 +29,7 @@ def test_copy_has_only_the_users_files(tmp_path: Path, results: str) -> None:
     (tmp_path / "app/plan.accepted.yaml").touch()
     with exclude_results(build, tmp_path) as staged:
         copy = Path(staged["context"])
-        names = {str(it.relative_to(copy)) for it in copy.rglob("*")}
+        names = {str(path.relative_to(copy)) for path in copy.rglob("*")}
         assert names == {".dockerignore", "Dockerfile", "pom.xml", "src", "src/results"}
         assert (copy / "pom.xml").stat().st_mode & 0o777 == 0o700
     assert not copy.exists()

@@ -21,7 +21,9 @@ def source(tmp_path: Path) -> Path:
 
 
 def read_files(root: Path) -> dict[str, str]:
-    return {str(it.relative_to(root)): it.read_text() for it in root.rglob("*") if it.is_file()}
+    return {
+        str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()
+    }
 
 
 def test_mirror_undoes_the_changes_of_a_run(source: Path, tmp_path: Path) -> None:

@@ -36,7 +36,8 @@ def test_project_is_dead_without_a_helper(
 ) -> None:
     volumes = [{"Labels": LABELS}, {"Labels": {"weaklink.project": "a label of the user's"}}]
     dead = select_dead_projects({"container": containers, "volume": volumes}, 1000 + age_s)
-    assert [it.name for it in dead] == [LABELS["weaklink.project"]] * is_dead
+    expected = [LABELS["weaklink.project"]] if is_dead else []
+    assert [project.name for project in dead] == expected
 
 
 def test_checkpoints_are_kept_while_any_project_lives() -> None:

@@ -12,7 +12,7 @@ from weaklink.harness.drivers.live.containers.helper_main import NameServer
 
 
 def encode_query(name: str) -> bytes:
-    labels = b"".join(bytes([len(it)]) + it.encode() for it in name.split("."))
+    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
     return bytes(12) + labels + b"\0\0\x01\0\x01"
 
 
@@ -25,7 +25,7 @@ def test_address_identifies_the_outside_name() -> None:
     server = NameServer([], [])
     names = ["a.example", "b.example", "a.example"]
     responses = [server.answer(encode_query(name)) or b"" for name in names]
-    assert [server.names[socket.inet_ntoa(it[-4:])] for it in responses] == names
+    assert [server.names[socket.inet_ntoa(response[-4:])] for response in responses] == names
 
 
 def test_short_name_is_outside_unless_the_engine_resolves_it() -> None:
