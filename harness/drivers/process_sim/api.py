@@ -56,7 +56,8 @@ class SimulatedProgram:
         self._launch = launch
         self._log_path = log_path
         self._process = launch()
-        self.name, self.host = self._process.name, self._process.host.name
+        self.name = self._process.name
+        self.host = self._process.host.name
         self._saved_output: str | None = None  # Set when the simulation is closed.
 
     @property

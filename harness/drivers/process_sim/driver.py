@@ -606,6 +606,8 @@ class _ControllerSession:
         """
         if node not in self._log_offsets:
             return 0
+
+        # A trigger that fires adds this entry again, which is how the code below detects it.
         paused_until = self._paused_until.pop(node, 0)
         if path:
             self._triggers.on_file_change(node, path, is_new=is_new)
@@ -617,7 +619,7 @@ class _ControllerSession:
             self._triggers.on_log_output(node, new_text)
         has_triggered = node in self._paused_until
         self._paused_until.setdefault(node, paused_until)
-        return TRIGGER_PAUSE * has_triggered
+        return TRIGGER_PAUSE if has_triggered else 0
 
     def _on_trigger(self, node: str, trigger: str, description: str) -> None:
         """Tell the test's controller process that an event on `node` triggers a fault.

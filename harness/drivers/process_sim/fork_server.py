@@ -372,7 +372,9 @@ def _preloadable_imports(
 def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path]:
     """Return the files that importing `name` executes, or [] if it is not in `search_path`."""
     parts = name.split(".")
-    for directory in search_path if parts[0] != "weaklink" else ():
+    if parts[0] == "weaklink":
+        return []
+    for directory in search_path:
         prefixes = [Path(directory, *parts[: depth + 1]) for depth in range(len(parts))]
         files = [
             file for prefix in prefixes for file in (prefix / "__init__.py", Path(f"{prefix}.py"))

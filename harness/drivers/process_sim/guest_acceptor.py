@@ -19,7 +19,8 @@ from weaklink.harness.drivers.process_sim.nondeterminism import NATIVE_LOG_SUFFI
 from weaklink.harness.drivers.process_sim.workspace import SimulationWorkspace
 
 CONTROLLER_NAME = "the controller"  # The name of the only process that is not under test.
-SCRIPT_TIMEOUT_S, SCRIPT_POLL_INTERVAL_S = 10.0, 0.005  # See `_wait_for_script`.
+SCRIPT_TIMEOUT_S = 10.0  # See `_wait_for_script`.
+SCRIPT_POLL_INTERVAL_S = 0.005
 
 
 class GuestAcceptor:

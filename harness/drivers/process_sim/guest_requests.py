@@ -167,9 +167,11 @@ class GuestRequests:
         target = simulator.processes.get(sim_pid)
         if target is None or target.host is not process.host:
             return False
-        for other in simulator.processes_on(target.host) if to_descendants else ():
-            if other.parent_pid == sim_pid:
-                self._send_signal(process, other.sim_pid, signal, True)
+
+        if to_descendants:
+            for other in simulator.processes_on(target.host):
+                if other.parent_pid == sim_pid:
+                    self._send_signal(process, other.sim_pid, signal, to_descendants=True)
         if signal == SIGKILL:
             simulator.call_at(simulator.now, simulator.remove, target)
         elif signal:

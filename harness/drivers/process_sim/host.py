@@ -272,7 +272,8 @@ class GuestProcess:
 
     def attach(self, connection: socket.socket) -> None:
         """Take over the socket of a Python interpreter that has connected as this process."""
-        self.generation += self.has_connected
+        if self.has_connected:
+            self.generation += 1
         self._connection = connection
         self.has_connected = True
         self._recv_buffer = bytearray()

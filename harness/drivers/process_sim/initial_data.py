@@ -96,15 +96,20 @@ def populate_data_directory(
     variables = {name: environment[name] for name in PASSED_VARIABLES if name in environment}
     variables |= {"LD_PRELOAD": str(ensure_built(SERVER_SHIM, shared=True)), "WEAKLINK_RANDOM": "1"}
     command = [*UNSHARE_COMMAND, *command]
+
     path = _entry_path(command, variables, start_time)
-    if entry := path and _load(path):
+    entry = _load(path) if path else None
+    if entry:
         COMMAND_LOGGER.debug("reusing the initial data in %s", path)
     else:
         entry = _create(command, {**variables, MARK_VARIABLE: reaper_mark}, start_time, workspace)
         if path and entry and entry.inputs is not None:
             with suppress(OSError):  # Such as a full disk. The cache is optional.
                 _store(path, entry)
-    for file in entry.files if entry else ():
+    if not entry:
+        return
+
+    for file in entry.files:
         target = f"{data_dir}/{file.path}"
         if stat.S_ISDIR(file.mode):
             os.mkdir(target, stat.S_IMODE(file.mode))

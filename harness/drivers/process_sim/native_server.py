@@ -255,16 +255,19 @@ class NativeServer(GuestProcess):
         kind "wait" if the server is idle until the time `until`, or "end" if the server has exited.
         """
         header = self._page.header
-        header.now, header.wall_offset = now, self.host.start_time + self._clock_offset(now)
+        header.wall_offset = self.host.start_time + self._clock_offset(now)
+        header.now = now
         header.track_syncs = self.host.disk is not None
         self._plan_suspension(now)
         self._fire_timers(now)
+
         for event in events:
-            if isinstance(event, dict):
+            if isinstance(event, dict):  # The settings, which a process receives at its start.
                 self._spawn(event["seed"])
-            elif event[0] == "knock":
-                while accepted := (yield "ask", None, [("accept", event[1])]):
-                    self._connect_client(event[1], *accepted)
+            elif event[0] == "knock":  # Connections are waiting to be accepted.
+                port = event[1]
+                while accepted := (yield "ask", None, [("accept", port)]):
+                    self._connect_client(port, *accepted)
                     self._exchange_data()
             else:
                 self._handle_event(*event)
@@ -272,6 +275,7 @@ class NativeServer(GuestProcess):
         if self.popen is None or self.popen.returncode is not None:
             yield "end", None, self._outbox
             return
+
         # Leave a gap, so that a long statement is not suspended repeatedly.
         if self._next_suspend_at is None and not header.steps:
             self._next_suspend_at = now + 2 * header.suspend_ns
@@ -281,6 +285,7 @@ class NativeServer(GuestProcess):
         if header.has_options:
             header.has_options = 0
             self._announce_options()
+
         messages = self._outbox
         self._outbox = []
         yield "wait", self._wakeups[0].at if self._wakeups else None, messages
@@ -296,7 +301,10 @@ class NativeServer(GuestProcess):
 
     def _announce_options(self) -> None:
         """Pass on the socket options that the server has set, such as those of keepalive."""
-        ids_by_port = {it.client_port: endpoint_id for endpoint_id, it in self._connections.items()}
+        ids_by_port = {
+            connection.client_port: endpoint_id
+            for endpoint_id, connection in self._connections.items()
+        }
         path = Path(self._shim_dir, "options")
         for line in path.read_text().splitlines():
             port, level, name, value = map(int, line.split())
@@ -501,7 +509,9 @@ class NativeServer(GuestProcess):
                 self._known_sleeps = sleeps
             else:
                 delay = min(CHECK_DELAY_FACTOR * delay, MAX_CHECK_DELAY)
-        self._check_delay, self._known_sleeps = None, self._page.header.sleeps
+
+        self._check_delay = None
+        self._known_sleeps = self._page.header.sleeps
         if self.popen.poll() is not None:  # No process is left to wake.
             self._quiescence.pids.clear()
         self._wakeups = self._page.read_next_wakeups(self._quiescence.pids)

@@ -188,10 +188,15 @@ class SocketNetwork(LinkFaults):
         """Replace the data that an interceptor has encrypted, with unseeded keys, by its length."""
         if not self._reencrypted:
             return list(events)
-        return [
-            (*it[:2], len(it[2])) if it[0] == "data" and it[1] in self._reencrypted else it
-            for it in events
-        ]
+
+        masked = []
+        for event in events:
+            match event:
+                case ("data", endpoint_id, data) if endpoint_id in self._reencrypted:
+                    masked.append(("data", endpoint_id, len(data)))
+                case _:
+                    masked.append(event)
+        return masked
 
     def _send_copy(self, original: TcpEndpoint, copy: RequestCopy) -> Callable[[], None]:
         """Implement `RepetitionPort.send_copy` with a connection that no process holds."""
@@ -337,7 +342,8 @@ class SocketNetwork(LinkFaults):
             self._intercept(client, self.steps)
 
     def _open_connection(self, client: TcpEndpoint, server: TcpEndpoint, holder: int) -> None:
-        client.peer, server.peer = server, client
+        client.peer = server
+        server.peer = client
         client.is_client = True
         client.holders.add(holder)
         self._endpoints[client.endpoint_id] = client

@@ -24,7 +24,10 @@ CLONE_NEWIPC = 0x08000000
 # MS_BIND or MS_PRIVATE, with MS_REC.
 RECURSIVE_BIND = 0x1000 | 0x4000
 RECURSIVE_PRIVATE = 0x40000 | 0x4000
-MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # The same on all architectures.
+# These three are the same on all architectures.
+MOUNT_SETATTR = 442
+AT_EMPTY_PATH = 0x1000
+MOUNT_ATTR_RDONLY = 1
 KERNEL_DIRECTORIES = ("proc", "sys", "dev")
 OTHER_MOUNTS = "*"  # Reported instead of a directory if another mount stays writable.
 STABLE_ROOT = "/tmp/weaklink-sim"

@@ -166,6 +166,7 @@ class _PathTracer:
                 raise
 
     def _record_call(self, thread: int, syscall: int, args: Sequence[int]) -> None:
+        """Record the paths that a traced thread accesses with one system call."""
         process_dir = b"/proc/%d" % thread
         if syscall == self._syscalls.execve:
             self._executing.add(thread)
@@ -175,13 +176,20 @@ class _PathTracer:
                 for line in maps:
                     if b" /" in line:
                         self._record(line[line.index(b" /") + 1 : -1])
+
         if syscall == self._syscalls.getdents:
             self._record(os.readlink(b"%s/fd/%d" % (process_dir, args[0])), is_listed=True)
             return
-        has_directory = syscall in self._syscalls.directory_and_path
-        directory_fd = args[0] & 0xFFFFFFFF if has_directory else seccomp.AT_FDCWD
+
+        if syscall in self._syscalls.directory_and_path:
+            directory_fd = args[0] & 0xFFFFFFFF
+            path_pointer = args[1]
+        else:
+            directory_fd = seccomp.AT_FDCWD
+            path_pointer = args[0]
         with open(process_dir + b"/mem", "rb", buffering=0) as memory:
-            path = os.pread(memory.fileno(), 4096, args[has_directory]).partition(b"\0")[0]
+            path = os.pread(memory.fileno(), 4096, path_pointer).partition(b"\0")[0]
+
         if path.startswith(b"/"):
             self._record(path)
         elif path:  # An empty path means the descriptor itself, which was recorded when opened.

@@ -17,7 +17,9 @@ from pathlib import Path
 
 READ_SIZE = 8192  # Enough for the longest /proc file that is read.
 NO_WCHAN = b"0"  # The wchan of a thread that is running, runnable or has exited.
-STATE_FIELD, THREAD_COUNT_FIELD = 0, 17  # In /proc/PID/stat, counting from after the name.
+# Positions in /proc/PID/stat, counting from after the name.
+STATE_FIELD = 0
+THREAD_COUNT_FIELD = 17
 
 
 class _ServerThread:

@@ -188,10 +188,11 @@ class SeededScheduler:
         name = f"{self._round} {HOLD_LABEL} {level}"
         if self._replayed is not None:
             point = self._replayed.get(name, 0)
+        elif level < self._depth:
+            max_actors, max_steps = self._round_maxima
+            point = self._rng.randint(1, max_steps if level > 0 else max_actors)
         else:
-            point = (
-                self._rng.randint(1, self._round_maxima[level > 0]) if level < self._depth else 0
-            )
+            point = 0
         if point:
             self.choices[name] = point
         return point
@@ -203,11 +204,13 @@ class SeededScheduler:
         )
         if current_round == self._round:
             return
-        maxima = (
-            max(self._round_maxima[0], len(self._actor_delays)),
-            max(self._round_maxima[1], self._steps),
-        )
-        self._searched_rounds += bool(self._steps) and maxima == self._round_maxima
+
+        max_actors, max_steps = self._round_maxima
+        maxima = (max(max_actors, len(self._actor_delays)), max(max_steps, self._steps))
+        # A round counts as searched only if its change points could fall on any actor and any step.
+        if self._steps and maxima == self._round_maxima:
+            self._searched_rounds += 1
+
         self._round = current_round
         self._round_maxima = maxima
         self._steps = 0

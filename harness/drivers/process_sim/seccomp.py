@@ -38,7 +38,9 @@ _FLAG_SPEC_ALLOW = 4
 _LOAD = 0x20
 _JUMP_IF_EQUAL = 0x15
 _RETURN = 0x06
-_ALLOW, _TRAP, _DENY = 0x7FFF0000, 0x00030000, 0x00050000 | 13  # EACCES
+_ALLOW = 0x7FFF0000
+_TRAP = 0x00030000
+_DENY = 0x00050000 | 13  # Fails the call with EACCES.
 
 
 def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:

@@ -19,7 +19,8 @@ from weaklink.harness.drivers.live.hosts.libc import LIBC
 # Wakes a process after a timeout, or for its turn. Other systems only import this module.
 WAKE_SIGNAL = signal.SIGRTMIN + 7 if sys.platform == "linux" else 0
 IMMEDIATELY = -1  # The time of a wakeup for a process that waits only for its turn.
-SLOT, SLOT_COUNT = struct.Struct("4q"), 1000  # A slot is pid, wake_at, alarm_at and wants_turn.
+SLOT = struct.Struct("4q")  # A slot is pid, wake_at, alarm_at and wants_turn.
+SLOT_COUNT = 1000
 SYS_FUTEX = {"x86_64": 202, "aarch64": 98}.get(platform.machine())
 FUTEX_WAIT = 0
 

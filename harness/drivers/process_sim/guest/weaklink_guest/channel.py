@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 
 
 SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"  # Its value is "SOCKET_PATH:SIM_PID".
-FIRST_READ_SIZE, READ_SIZE = 4096, 1 << 18  # In bytes.
+FIRST_READ_SIZE = 4096  # In bytes.
+READ_SIZE = 1 << 18
 FIRST_CHANNEL_FD = 900  # High, to stay clear of the program's descriptors.
 
 _read = os.read

@@ -34,9 +34,12 @@ if TYPE_CHECKING:
 SECOND = 1_000_000_000
 MONOTONIC_BASE_NS = 100_000 * SECOND  # The initial value of monotonic clocks.
 LEAP_NS = 100_000
-MAX_CLOCK_READS, READS_PER_LEAP = 10_000, 100  # The reads before a turn's first and later leaps.
-MAX_READ_STREAK, READS_PER_FAST_LEAP = 500, 4  # The same for a streak.
-FAST_LEAP_FRACTION, MAX_FAST_LEAP_S = 0.02, 0.02  # Of the preceding sleep, and in total.
+MAX_CLOCK_READS = 10_000  # The reads before a turn's first leap.
+READS_PER_LEAP = 100  # The reads before each later leap.
+MAX_READ_STREAK = 500  # The reads before a streak's first leap.
+READS_PER_FAST_LEAP = 4  # The reads before each later leap of the streak.
+FAST_LEAP_FRACTION = 0.02  # Fast leaps cover at most this fraction of the preceding sleep.
+MAX_FAST_LEAP_S = 0.02  # The most that fast leaps cover in total.
 OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # Indexes of words in the control file.
 ELAPSED_CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time")
 
@@ -68,7 +71,8 @@ def initialize(now_ns: int) -> None:
         enter_turn()
     else:
         _patch_python_clocks(control)
-    _now.value, _wall.value = now_ns, channel.settings["wall"]
+    _now.value = now_ns
+    _wall.value = channel.settings["wall"]
     reseed(channel.settings["seed"])
 
 
@@ -165,16 +169,15 @@ def _wrap_builtin_clocks() -> None:
 
 def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None:
     """Replace the clocks of `time` and `datetime`. This is the fallback without the libc shim."""
-    import datetime
-    import gc
-
     last_turn = reads = 0
 
     def count_read() -> None:
+        """Count a read of the clock, and advance the time if the program is busy-waiting."""
         nonlocal last_turn, reads
         if last_turn != _turn.value:
             last_turn = _turn.value
             reads = 0
+
         before = _now.value
         reads += 1
         read_streak.value += 1
@@ -184,6 +187,7 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
         if reads > MAX_CLOCK_READS:
             _leap()
             reads = MAX_CLOCK_READS - READS_PER_LEAP
+
         if _now.value != before:
             counters = reads, read_streak.value
             reads = read_streak.value = 0
@@ -203,6 +207,14 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
         offset: int = control[APPLIED_OFFSET]
         return _now.value + _wall.value + offset
 
+    _install_clock(read_clock)
+
+
+def _install_clock(read_clock: "Callable[..., int]") -> None:
+    """Make `time` and `datetime` use `read_clock(wall=False)`, which returns nanoseconds."""
+    import datetime
+    import gc
+
     def default_to_now(function: "Callable[[float], object]") -> "Callable[..., object]":
         return lambda seconds=None: function(time.time() if seconds is None else seconds)
 
@@ -217,6 +229,7 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     for name in ("localtime", "gmtime", "ctime"):
         setattr(time, name, default_to_now(getattr(time, name)))
     patch(time, strftime=lambda form, t=None: strftime(form, t or time.localtime()))
+
     # Modify the type in place, so that isinstance, pickle and C code keep working.
     methods = gc.get_referents(datetime.datetime.__dict__)[0]
     if methods != dict(vars(datetime.datetime)):

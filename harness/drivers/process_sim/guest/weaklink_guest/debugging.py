@@ -157,7 +157,9 @@ class GuestDebugger(pdb.Pdb):
         for std_fd in (0, 1):
             channel._dup2(fd, std_fd)
         os.close(fd)
-        sys.stdin, sys.stdout = open(0, closefd=False), open(1, "w", closefd=False)
+        sys.stdin = open(0, closefd=False)
+        sys.stdout = open(1, "w", closefd=False)
+
         # Do not outlive Weaklink at the prompt. Afterwards, a child may outlive its parent again.
         prctl = ctypes.CDLL(None).prctl
         saved_signal = ctypes.c_int()

@@ -98,13 +98,16 @@ def await_real_children() -> bool:
     poll = _Poll()
     for fd in _awaited_fds:
         poll.register(fd, IN)
+
     events = poll.poll(1000)
     is_busy = True
     polls = 0
     while not events and is_busy:
         is_busy = _is_any_child_busy(polls < MAX_SLEEP_POLLS)
-        polls = polls + 1
-        events = poll.poll(100 * is_busy)  # The child may have exited during the check.
+        polls += 1
+        # Poll even if no child is busy, because one may have exited during the check.
+        events = poll.poll(100 if is_busy else 0)
+
     if not events:
         _silent_fds.update(_awaited_fds)
     _awaited_fds.clear()
@@ -385,8 +388,10 @@ patch(sockets, files=sys.modules[__name__])
 threads.await_real_children = await_real_children
 patch(builtins, open=open_file)
 patch(io, open=open_file)
-fcntl.flock, fcntl.lockf = _wrap_file_lock(fcntl.flock), _wrap_file_lock(fcntl.lockf)
-os.pipe, os.pipe2 = lambda: _register_pipe(_pipe()), lambda flags: _register_pipe(_pipe2(flags))
+fcntl.flock = _wrap_file_lock(fcntl.flock)
+fcntl.lockf = _wrap_file_lock(fcntl.lockf)
+os.pipe = lambda: _register_pipe(_pipe())
+os.pipe2 = lambda flags: _register_pipe(_pipe2(flags))
 os.read = read
 os.write = write
 os.sendfile = sendfile

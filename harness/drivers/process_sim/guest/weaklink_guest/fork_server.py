@@ -195,7 +195,10 @@ class ImportMonitor:
         function = getattr(owner, name)
 
         def wrapper(*args: object, **kwargs: object) -> object:
-            self._access_count.value += bool(should_count(*args, **kwargs))
+            count = self._access_count.value  # Accesses by `should_count` itself are ignored.
+            if should_count(*args, **kwargs):
+                count += 1
+            self._access_count.value = count
             return function(*args, **kwargs)
 
         self._patch(owner, name, wrapper if isinstance(owner, type) else BuiltinFunction(wrapper))

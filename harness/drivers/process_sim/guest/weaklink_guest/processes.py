@@ -191,7 +191,8 @@ def _register_real_child(
     `pipe_in` and `pipe_out` are our ends of its stdin and stdout, or -1.
     """
     pidfd = clock.shim.syscall(SYS_PIDFD_OPEN, pid, 0)
-    program, _ = _real_children[pid] = os.path.basename(os.fsdecode(path)), pidfd
+    program = os.path.basename(os.fsdecode(path))
+    _real_children[pid] = (program, pidfd)
     files.real_child_fds.add(pidfd)
     if program in STDLIB_HELPERS and pipe_in < 0:
         with suppress(OSError):  # There may be no such pipe.
@@ -204,9 +205,11 @@ def _register_real_child(
 
 def _check_python_options(argv: list[bytes]) -> None:
     """Raise OSError if `argv` runs Python with -I, -E or -S, which prevent simulation."""
-    for arg in argv[1:] if b"python" in os.path.basename(argv[0]) else ():
-        if arg[:1] != b"-" or arg[1:2] in (b"c", b"m", b"-"):
-            return
+    if b"python" not in os.path.basename(argv[0]):
+        return
+    for arg in argv[1:]:
+        if not arg.startswith(b"-") or arg.startswith((b"-c", b"-m", b"--")):
+            return  # The interpreter's single-letter options end here.
         if set(arg[1:]) & set(b"IES"):
             message = f"python {arg.decode()} cannot be simulated: remove the options -I, -E and -S"
             raise OSError(errno.ENOTSUP, message)
@@ -446,7 +449,9 @@ os.kill = kill
 os.killpg = killpg
 os._exit = _exit_process
 
-os.wait, os.wait3, os.wait4 = lambda: waitpid(-1, 0), lambda options: _wait4(-1, options), _wait4
+os.wait = lambda: waitpid(-1, 0)
+os.wait3 = lambda options: _wait4(-1, options)
+os.wait4 = _wait4
 os.waitid = waitid
 os.system = _system
 patch(os, execve=execve)

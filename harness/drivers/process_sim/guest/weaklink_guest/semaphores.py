@@ -44,7 +44,9 @@ class SemLock:
         self.kind = kind
         self.maxvalue = maxvalue
         self.name = name
-        self._hold_count, self._owner = 0, None  # Within this process.
+        # These two describe only the threads of this process.
+        self._hold_count = 0
+        self._owner = None
         self.handle = os.open(_fifo_path(name), os.O_RDWR | os.O_NONBLOCK)
         files.pipe_fds.add(self.handle)
 

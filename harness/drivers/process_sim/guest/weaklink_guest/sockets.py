@@ -44,9 +44,11 @@ LISTENING = "listening"
 PAIR = "pair"
 BUFFER_SIZE = 256 * 1024  # `send` blocks when this many bytes are unread by the peer.
 MAX_DATAGRAM_SIZE = 65507
-IN, OUT, ERR, HUP, RDHUP = (
-    select.POLLIN, select.POLLOUT, select.POLLERR, select.POLLHUP, select.EPOLLRDHUP,
-)  # fmt: skip
+IN = select.POLLIN
+OUT = select.POLLOUT
+ERR = select.POLLERR
+HUP = select.POLLHUP
+RDHUP = select.EPOLLRDHUP
 
 by_fd: "dict[int, SocketState]" = {}  # Excludes socket pairs.
 # By descriptor: `close_count` when it was last closed. epoll uses this to drop closed descriptors.
@@ -163,11 +165,9 @@ def restore_inherited(
 ) -> None:
     """Rebuild the state of a socket that was inherited across exec."""
     state = by_fd[fd] = SocketState(kind, family, local, peer, endpoint_id)
-    state.is_bound, state.recv_buffer, state.pending_connections = (
-        is_bound,
-        bytearray(data),
-        pending_connections,
-    )
+    state.is_bound = is_bound
+    state.recv_buffer = bytearray(data)
+    state.pending_connections = pending_connections
     if endpoint_id is not None:
         endpoints[endpoint_id] = state
     elif is_bound:
@@ -502,8 +502,10 @@ class Socket:
             return int(state.kind == LISTENING)
         if (value := state.options.get((level, option))) is not None:
             return value
+        if size:
+            return bytes(size)
         is_buffer = level == real.SOL_SOCKET and option in (real.SO_RCVBUF, real.SO_SNDBUF)
-        return bytes(size) if size else BUFFER_SIZE if is_buffer else 0
+        return BUFFER_SIZE if is_buffer else 0
 
     # Waiting
 
@@ -593,7 +595,8 @@ class Socket:
                 endpoint_id, peer = accepted
                 peer = tuple(peer)
                 connection = SocketState(STREAM, self._family, state.local, peer, endpoint_id)
-                endpoints[endpoint_id], connection.options = connection, dict(state.options)
+                connection.options = dict(state.options)
+                endpoints[endpoint_id] = connection
                 for option in connection.options:
                     connection.report_option(option)
                 return allocate_fd(connection), peer[0] if self._family == real.AF_UNIX else peer

@@ -174,7 +174,8 @@ def _preemption_point() -> None:
         return
     thread = current
     if delay := channel.request("thread", thread.thread_id, _program_location(frame)):
-        thread.is_preempted, thread.deadline = True, clock.now() + delay
+        thread.deadline = clock.now() + delay
+        thread.is_preempted = True
         _switch_thread(thread)
         thread.is_preempted = False
         thread.deadline = None
