@@ -213,24 +213,28 @@ def skip_reason(
     if isinstance(action, RunAdminOp):
         return "" if action.op.f in supports else f"the system does not support {action.op.f}"
     if isinstance(action, HealLinks):
-        return (
-            ""
-            if action.tag in active_tags
-            else f"no link fault with the tag {action.tag!r} is active"
-        )
+        if action.tag in active_tags:
+            return ""
+        return f"no link fault with the tag {action.tag!r} is active"
     if isinstance(action, StartCommand | AwaitCommand | MarkStepFault):
         return ""
+
     all_nodes = {*view.nodes, *view.managers}
     if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):
         return _link_fault_skip_reason(action, all_nodes, active_tags)
     node = action.node
     if node not in all_nodes:
         return f"there is no node {node}"
-    up = node in view.up
-    paused = node in view.paused
     if type(action) in FAULT_KIND_BY_ACTION or isinstance(action, ResetClock | HealDisk):
         if reason := _node_fault_skip_reason(action, view):
             return reason
+    return _node_state_skip_reason(action, node, view)
+
+
+def _node_state_skip_reason(action: Action, node: NodeId, view: ClusterView) -> str:
+    """Return why `action` does not apply to a node that is up, down or paused, or "" if it does."""
+    up = node in view.up
+    paused = node in view.paused
     if isinstance(action, ResetClock | HealDisk | SlowDisk | FillDisk | Reconfigure):
         return ""
     if isinstance(action, StartNode | WipeNode | RestoreBackup | CorruptRecord | CorruptFile):

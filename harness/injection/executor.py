@@ -158,8 +158,8 @@ class NemesisExecutor:
     def _find_related(
         self, operation: _PendingOperation, others: Sequence[_PendingOperation]
     ) -> _PendingOperation | None:
-        related = (it for it in others if self._are_related(it.op, operation.op))
-        return next((it for it in related if it is not operation), None)
+        related = (other for other in others if self._are_related(other.op, operation.op))
+        return next((other for other in related if other is not operation), None)
 
     def _record_wait(self, operation: _PendingOperation, blocker: _PendingOperation | None) -> None:
         if blocker is not None:
@@ -206,11 +206,13 @@ class NemesisExecutor:
             if waiter and previous.result and previous.action == action:
                 reason = f"not retried, because {find_package_name(waiter.op)} is waiting"
                 return replace(previous.result, reason=reason)
+
         if isinstance(action, Backup) and any(
-            it.node == action.node for it in self._awaited_starts
+            start.node == action.node for start in self._awaited_starts
         ):
             return ActionResult(False, f"{action.node} is still starting")
-        planned = (it.action for it in operation.steps)
+
+        planned = (progress.action for progress in operation.steps)
         reason = self._guard.skip_reason(action, planned, self._get_view())
         return ActionResult(False, reason) if reason else None
 
@@ -225,7 +227,8 @@ class NemesisExecutor:
         self._finish_step(step, result)
         # This operation goes first, so that its consecutive actions on a node are not interrupted.
         self._advance(operation)
-        for waiter in [it for it in self._operations if it.waiting_since is not None]:
+        waiters = [other for other in self._operations if other.waiting_since is not None]
+        for waiter in waiters:
             self._advance(waiter)
 
     def _complete(self, operation: _PendingOperation) -> None:

@@ -214,7 +214,7 @@ class Interceptor:
     def count_held_bytes(self, *, is_from_client: bool) -> int:
         """Return how many bytes a rule holds back. The driver should slow their sender down."""
         held = (self._to_server if is_from_client else self._to_client).held
-        return sum(len(it.data) for it in held) if held else 0
+        return sum(len(chunk.data) for chunk in held) if held else 0
 
     def abort(self) -> bool:
         """Reset both ends, and return whether the connection was still open."""

@@ -110,4 +110,8 @@ def find_erased(actions: Iterable[Action]) -> set[NodeId]:
 
 def _find_subjects(f: str, actions: Iterable[Action]) -> set[NodeId]:
     """Return the nodes for which `actions` request the membership change `f`."""
-    return {str(it.op.value) for it in actions if isinstance(it, RunAdminOp) and it.op.f == f}
+    return {
+        str(action.op.value)
+        for action in actions
+        if isinstance(action, RunAdminOp) and action.op.f == f
+    }

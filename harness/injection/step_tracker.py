@@ -159,7 +159,8 @@ class StepTracker:
     def allows_queries(self) -> bool:
         """Whether decoders may ask servers which errors are possible, because the run uses that."""
         return self._has_real_servers and (
-            self._is_recording or any(it.rule.step and it.rule.error for it in self._rules.values())
+            self._is_recording
+            or any(state.rule.step and state.rule.error for state in self._rules.values())
         )
 
     def start_recording(self, rules: Iterable[RequestRule]) -> None:
@@ -235,7 +236,12 @@ class StepTracker:
         return ""
 
     def _abort_connections(self, is_selected: Callable[[DirectedLink], bool]) -> int:
-        return sum(it.abort() for it, link in list(self._connections.items()) if is_selected(link))
+        """Abort the connections on the selected links, and return how many were aborted."""
+        return sum(
+            connection.abort()
+            for connection, link in list(self._connections.items())
+            if is_selected(link)
+        )
 
     def make_step(self, link: DirectedLink, label: str) -> Step:
         """Return the step of a request between two nodes, which names their services."""
@@ -273,7 +279,7 @@ class StepTracker:
 
         `random` returns a uniform value in [0, 1).
         """
-        (sender, receiver) = occurrence.link
+        sender, receiver = occurrence.link
         services = self._services
         label = occurrence.request.label
         step = Step(services.get(sender, sender), services.get(receiver, receiver), label)
@@ -282,15 +288,19 @@ class StepTracker:
         is_reported = not self._may_serve_only_queries(step, occurrence.request)
         if self._is_recording and is_reported:
             self._record(step, occurrence)
+
         chosen = None
         for state in self._rules.values():
-            if (anchor := state.rule.after) and state.anchors < anchor.occurrence:
-                state.anchors += (anchor.step, anchor.is_reply) == (step, occurrence.is_reply)
+            anchor = state.rule.after
+            if anchor and state.anchors < anchor.occurrence:  # The rule is not active yet.
+                if anchor.step == step and anchor.is_reply == occurrence.is_reply:
+                    state.anchors += 1
             elif _matches(state, step, occurrence):
                 state.matched += 1
                 if chosen is None and _is_due(state, occurrence.request, random):
                     state.selected += 1
                     chosen = state.rule
+
         if self._trace is not None and len(self._trace) < MAX_TRACE_LENGTH:
             if is_reported or chosen:
                 self._trace.append(_make_trace_event(step, occurrence, chosen))

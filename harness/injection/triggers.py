@@ -192,12 +192,13 @@ class ScheduleOptions(Options):
     def written_triggers(self) -> Iterator[tuple[OptionPath, str]]:
         """Yield each trigger's location in the options, and its text as the user spelled it."""
         triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
-        for index, one in enumerate(triggers):
+        for index, trigger in enumerate(triggers):
             path: OptionPath = ("trigger", index) if triggers is self.trigger else ("trigger",)
-            if isinstance(one, str):
-                yield path, one
-            elif one:
-                yield from (((*path, verb), f"{verb} {it}") for verb, it in one.specified_events())
+            if isinstance(trigger, str):
+                yield path, trigger
+            elif trigger:
+                for verb, subject in trigger.specified_events():
+                    yield (*path, verb), f"{verb} {subject}"
 
 
 SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)

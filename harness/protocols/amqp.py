@@ -131,9 +131,9 @@ class AmqpDecoder(Decoder):
     def detect(from_client: bytes, from_server: bytes) -> bool | None:
         if from_client.startswith(_GREETINGS):
             return True
-        return (
-            None if from_client and any(it.startswith(from_client) for it in _GREETINGS) else False
-        )
+        if from_client and any(greeting.startswith(from_client) for greeting in _GREETINGS):
+            return None  # The greeting may still be incomplete.
+        return False
 
     def read_client(self) -> Reader:
         self.observer.on_request(Request("connect", StepKind.SETUP))
@@ -274,6 +274,7 @@ class AmqpDecoder(Decoder):
     # From the server
 
     def _on_server_method(self, number: int, method: _Method, size: int) -> None:
+        """Track a method from the broker, report the requests that it answers, and forward it."""
         channel = self._channels[number]
         is_changed = False
         answered: list[Request] = []
@@ -287,9 +288,11 @@ class AmqpDecoder(Decoder):
                     method.delivery_tag = confirmed[-1].client_tag
                     is_changed = True
             case "Channel.Close":
-                channel.is_closing, status = True, str(method.reply_code)
+                channel.is_closing = True
+                status = str(method.reply_code)
                 answered = [channel.calls.popleft().request] if channel.calls else []
-                if is_changed := str(_UNKNOWN_TAG) in method.reply_text:
+                if str(_UNKNOWN_TAG) in method.reply_text:
+                    is_changed = True
                     method.reply_text = _TIMEOUT_TEXT.format(number)
                     method.class_id = method.method_id = 0
             case "Basic.Deliver":
@@ -300,6 +303,7 @@ class AmqpDecoder(Decoder):
                 channel.incoming = _Content()
             case name if channel.calls and name in channel.calls[0].responses:
                 answered = self._complete_call(number, channel, method)
+
         for request in answered:
             self.observer.on_reply(request, status=status, is_empty=method.name == "Basic.GetEmpty")
         if is_changed:

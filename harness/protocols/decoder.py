@@ -124,7 +124,9 @@ class Stream:
         self.buffer = bytearray()
         self._send = send
         self._needed = 0
-        self._remaining, self._is_dropping = 0, False  # Of a message that has not arrived in full.
+        # These two describe a message that has not arrived in full.
+        self._remaining = 0
+        self._is_dropping = False
         self._deferred = b""
 
     def forward(self, size: int) -> None:

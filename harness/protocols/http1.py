@@ -32,7 +32,9 @@ from weaklink.harness.protocols.http_semantics import (
     make_injected_headers,
 )
 
-_CHUNKED, _UNTIL_EOF = -1, -2  # In place of the length of a body.
+# Special values for the length of a body.
+_CHUNKED = -1
+_UNTIL_EOF = -2
 _MALFORMED = "an HTTP message is malformed"
 _INJECTED_BODY = b'{"error": "injected by Weaklink"}\n'
 _EXTENSION_METHODS = "PROPFIND", "PROPPATCH", "MKCOL", "COPY", "MOVE", "REPORT", "PURGE", "QUERY"
@@ -77,7 +79,9 @@ class Http1Decoder(Decoder):
         """Recognize a request line."""
         if from_server or b"\n" in from_client:
             return not from_server and bool(_REQUEST_LINE.match(from_client))
-        has_method = any(it.startswith(from_client[: len(it)]) for it in _METHOD_PREFIXES)
+        has_method = any(
+            prefix.startswith(from_client[: len(prefix)]) for prefix in _METHOD_PREFIXES
+        )
         return None if has_method and _REQUEST_START.match(from_client) else False
 
     def read_client(self) -> Reader:

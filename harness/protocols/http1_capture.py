@@ -46,11 +46,15 @@ class ResponseDigest:
 
     def feed(self, data: bytes) -> None:
         """Add what the server sends next. Empty `data` means the end of its stream."""
+        if self.has_ended:
+            return
         try:
-            for event in () if self.has_ended else _parse(self._parser, data):
+            for event in _parse(self._parser, data):
                 if isinstance(event, h11.Response):
                     self._status = event.status_code
-                    headers = sorted(it for it in event.headers if it[0] != b"date")
+                    headers = sorted(
+                        (name, value) for name, value in event.headers if name != b"date"
+                    )
                     self._hash.update(b"%d %a\n" % (self._status, headers))
                 elif isinstance(event, h11.Data):
                     self._hash.update(event.data)

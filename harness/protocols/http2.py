@@ -273,23 +273,28 @@ def _peek_frame(buffer: bytearray, table: hpack.Decoder) -> Generator[int, None,
     first = last = _parse_frame_header(buffer, 0)
     if first.type not in (_HEADERS, _PUSH_PROMISE):
         return first
+
     start = _FRAME_HEADER.size
     end = first.size
     padding = 0
     yield end
     if first.flags & _PADDED:
-        start, padding = start + 1, buffer[start]
+        padding = buffer[start]
+        start += 1
     if first.type == _PUSH_PROMISE:
         start += 4  # The promised stream.
     elif first.flags & _PRIORITY:
         start += 5  # The parent stream and the weight.
     block = buffer[start : end - padding]
+
     while not last.flags & _END_HEADERS:
-        yield (start := end + _FRAME_HEADER.size)
+        start = end + _FRAME_HEADER.size
+        yield start
         last = _parse_frame_header(buffer, end)
         if (last.type, last.stream_id) != (_CONTINUATION, first.stream_id):
             raise UndecodableError(_MALFORMED)
-        yield (end := end + last.size)
+        end += last.size
+        yield end
         block += buffer[start:end]
     return first._replace(size=end, fields=cast(_Fields, table.decode(bytes(block), raw=True)))
 

@@ -94,15 +94,28 @@ def _label_graphql(document: str | None, selected_name: str | None) -> str:
     """Return the type and name of the operation that a call executes, or "" if there is none."""
     if not document:  # Only the server knows the type of a persisted operation.
         return f"operation {mask_identifiers(selected_name)}" if selected_name else ""
-    outline, braces, parentheses = [], 0, 0  # The definitions with their top-level fields.
-    for token in filter(None, _GRAPHQL_TOKEN.findall(document)):
-        braces += token == "{"
-        parentheses += token == "("
-        if braces <= 1 and not parentheses and token[0] != "@":
-            outline.append(token)
-        braces -= token == "}"
-        parentheses -= token == ")"
-    for kind, name, field in _GRAPHQL_OPERATION.findall(" ".join(outline)):
+    for kind, name, field in _GRAPHQL_OPERATION.findall(_outline_graphql(document)):
         if not selected_name or name == selected_name:
             return f"{kind or 'query'} {mask_identifiers(name or field)}"
     return ""
+
+
+def _outline_graphql(document: str) -> str:
+    """Return a document's definitions and top-level fields, without arguments or directives."""
+    outline = []
+    open_braces = 0
+    open_parentheses = 0
+    for token in filter(None, _GRAPHQL_TOKEN.findall(document)):
+        if token == "{":
+            open_braces += 1
+        elif token == "(":
+            open_parentheses += 1
+
+        if open_braces <= 1 and not open_parentheses and not token.startswith("@"):
+            outline.append(token)
+
+        if token == "}":
+            open_braces -= 1
+        elif token == ")":
+            open_parentheses -= 1
+    return " ".join(outline)

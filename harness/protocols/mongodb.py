@@ -204,7 +204,7 @@ def _label_command(command: _Document) -> str:
 def _classify_command(name: str, message: _MongoMessage) -> StepKind:
     if name == "aggregate":
         stages = message.body.get("pipeline", ())
-        if not message.is_complete or any("$out" in it or "$merge" in it for it in stages):
+        if not message.is_complete or any("$out" in stage or "$merge" in stage for stage in stages):
             return StepKind.WRITE
     if name in _SETUP:
         return StepKind.SETUP
@@ -242,10 +242,11 @@ def _demote_hello(original: bytes, body: _Document) -> bytes:
     """Turn a reply to `hello` into that of a secondary that knows no primary."""
     import bson
 
-    hello = {name: it for name, it in body.items() if name not in ("primary", "electionId")}
+    hello = {name: value for name, value in body.items() if name not in ("primary", "electionId")}
     for name in ("isWritablePrimary", "ismaster"):
         if hello.get(name):
             hello |= {name: False, "secondary": True, "topologyVersion": _make_secondary_version()}
+
     _, message_id, request_id, opcode, flags = _HEADER.unpack_from(original)
     data = original[_HEADER.size :]
     data = data.removesuffix(_skip_to_body(data, opcode)) + bson.encode(hello)

@@ -45,7 +45,9 @@ _OK = 0
 _LOCAL_FILE = 0xFB
 _EOF = 0xFE
 _ERROR = 0xFF
-_PROGRESS_REPORT, _LATEST_STATEMENT = b"\xff" * 3, b"\xff" * 4  # MariaDB's extensions.
+# Two extensions of MariaDB.
+_PROGRESS_REPORT = b"\xff" * 3
+_LATEST_STATEMENT = b"\xff" * 4
 # Capabilities.
 _COMPRESSION = 1 << 5 | 1 << 26
 _PROTOCOL_41 = 1 << 9
@@ -272,6 +274,7 @@ class MysqlDecoder(Decoder):
         return error
 
     def _start_request(self, statements: Sequence[SqlStatement]) -> str:
+        """Report a request to the observer, and return the name of the error to inject, or ""."""
         session = self._session
         request = session.describe(statements)
         for statement in statements:
@@ -279,6 +282,7 @@ class MysqlDecoder(Decoder):
                 self._controls_locks = statement.verb != "UNLOCK"
         if self._controls_locks:  # XA forbids ROLLBACK, and LOCK TABLES prevents both errors.
             request.errors = ()
+
         error = self.observer.on_request(request)
         session.is_demoted |= error == READ_ONLY
         if session.is_demoted:
@@ -286,8 +290,12 @@ class MysqlDecoder(Decoder):
                 error = READ_ONLY
                 for statement in statements:
                     session.discount_write(statement)
-            elif any(it.asks_role or it.needs_primary or it.may_write for it in statements):
+            elif any(
+                statement.asks_role or statement.needs_primary or statement.may_write
+                for statement in statements
+            ):
                 self.observer.close()  # The server would act as a primary.
+
         if not error:
             self._pending.append(_PendingCommand(self._parse_results, request, statements))
         return error
@@ -390,20 +398,25 @@ class MysqlDecoder(Decoder):
             pass
 
     def _parse_preparation(self, prepared: _PreparedStatement) -> _ReplyParser:
+        """Consume the reply to a PREPARE, and register the statement under the server's ID."""
         packet = yield
         key, columns, prepared.parameter_count = struct.unpack_from("<x4sHH", packet)
         self._prepared[key] = prepared
         has_metadata = packet[12:] != b"\0"
         has_eof = not self._capabilities & _DEPRECATE_EOF
         for count in filter(None, (prepared.parameter_count, columns)):
-            for _ in range(count * has_metadata + has_eof):
+            if has_metadata:
+                for _ in range(count):
+                    yield  # The definition of a parameter or a column.
+            if has_eof:
                 yield
 
     def _parse_results(self) -> _ReplyParser:
         statements = iter(self._pending[0].statements)
         status = _MORE_RESULTS
         while status & _MORE_RESULTS:
-            statement, packet = next(statements, UNKNOWN_STATEMENTS[0]), (yield)
+            statement = next(statements, UNKNOWN_STATEMENTS[0])
+            packet = yield
             if packet[0] == _LOCAL_FILE:
                 self._is_sending_file = True
                 packet = yield
@@ -481,15 +494,23 @@ def _skip_string(data: bytes, offset: int) -> int:
 def _skip_attributes(query: bytes) -> int:
     """Return the offset of the SQL in a query that starts with attributes, such as a trace ID."""
     count, offset = _read_integer(query, 1)
-    nulls = offset + 1
+    null_bitmap = offset + 1  # One bit for each attribute.
+    offset = null_bitmap + (count + 7) // 8
+    if count:
+        offset += 1  # The flag `new_params_bind_flag`.
+
+    # Each attribute has a type of two bytes, and a name.
     types = []
-    offset = nulls + (count + 7) // 8 + bool(count)
     for index in range(count):
-        if not query[nulls + index // 8] >> index % 8 & 1:
+        is_null = query[null_bitmap + index // 8] & (1 << (index % 8))
+        if not is_null:
             types.append(query[offset])
         offset = _skip_string(query, offset + 2)
+
+    # The values that are not NULL follow.
     for code in types:
-        offset = (
-            offset + _VALUE_SIZES[code] if code in _VALUE_SIZES else _skip_string(query, offset)
-        )
+        if code in _VALUE_SIZES:
+            offset += _VALUE_SIZES[code]
+        else:
+            offset = _skip_string(query, offset)
     return offset

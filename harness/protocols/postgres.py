@@ -229,12 +229,14 @@ class PostgresDecoder(Decoder):
             self.client.forward(end)
             self._expect(_PendingReply(None, statements, ends_with_ready=False))
             return end
+
         request = self._session.describe(statements)
         if portal != self._unstarted_portal:  # The client may only be fetching more rows.
             request.errors = ()
         elif request.errors and not statements[0].modifies:  # Bind has checked a SELECT already.
-            request.errors = [it for it in request.errors if it != READ_ONLY]
+            request.errors = [name for name in request.errors if name != READ_ONLY]
         self._unstarted_portal = None
+
         if error := self.observer.on_request(request):
             self.client.forward(start)
             self._fail_execution(error, statements[0], end - start)
@@ -281,7 +283,9 @@ class PostgresDecoder(Decoder):
 
     def _check_demoted_request(self, statements: Sequence[SqlStatement]) -> bool:
         """Return whether to make a request read-only. Disconnect if its reply would mislead."""
-        if any(it.asks_role for it in statements) or _may_escape_read_only(statements):
+        if any(statement.asks_role for statement in statements) or _may_escape_read_only(
+            statements
+        ):
             self.observer.close()
         return any(map(_depends_on_read_only, statements)) and not _ends_transaction(statements[0])
 
@@ -442,14 +446,14 @@ def _depends_on_read_only(statement: SqlStatement) -> bool:
 def _may_escape_read_only(statements: Sequence[SqlStatement]) -> bool:
     """Return whether a request might write although it starts in a read-only transaction."""
     is_read_only = True
-    for it in statements:
-        if it.verb in ("CALL", "DO"):  # A procedure can commit, and continue.
+    for statement in statements:
+        if statement.verb in ("CALL", "DO"):  # A procedure can commit, and continue.
             return True
-        if it.verb in ("BEGIN", "START", "SET"):
-            is_read_only &= "READ WRITE" not in it.text and "READ_ONLY" not in it.text
-        elif _ends_transaction(it) or it.verb in ("PREPARE", "RELEASE", "RESET"):
+        if statement.verb in ("BEGIN", "START", "SET"):
+            is_read_only &= "READ WRITE" not in statement.text and "READ_ONLY" not in statement.text
+        elif _ends_transaction(statement) or statement.verb in ("PREPARE", "RELEASE", "RESET"):
             is_read_only = False
-        if not is_read_only and _depends_on_read_only(it):
+        if not is_read_only and _depends_on_read_only(statement):
             return True
     return False
 

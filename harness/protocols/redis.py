@@ -43,7 +43,11 @@ _MALFORMED = "a Redis message is malformed"
 _FIRST_COMMAND = re.compile(rb"\*\d{1,9}\r\n\$")
 _FIRST_COMMAND_START = re.compile(rb"\*\d{0,9}\r?\n?")
 _ERROR_CODE = re.compile(rb"-([A-Z]{1,20})\b")
-_TYPES, _STRINGS, _LISTS, _MAPS = b"$*+-:_,#(=!~>%|", b"$=!", b"*~>", b"%|"
+# The first byte of a RESP value gives its type.
+_TYPES = b"$*+-:_,#(=!~>%|"
+_STRINGS = b"$=!"
+_LISTS = b"*~>"
+_MAPS = b"%|"
 _ARRAY, _PUSH, _ATTRIBUTES, _ERROR = b"*>|-"
 _NIL = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
 _EMPTY = (*_NIL, b"*0\r\n", b"~0\r\n", b"%0\r\n", b"-NOSCRIPT")
@@ -340,22 +344,29 @@ def _pass_values(
     """Forward or drop `offset` bytes and `count` values after them. The caller must yield next."""
     is_nested = False
     while count > 0:
-        if not (end := buffer.find(b"\n", offset) + 1):
+        end = buffer.find(b"\n", offset) + 1
+        if not end:  # The value's first line is incomplete.
             consume(offset)
-            offset, end = 0, (yield from _read_line(buffer, 0))
+            offset = 0
+            end = yield from _read_line(buffer, 0)
+
         tag = buffer[offset]
         if tag in _STRINGS:
             size = int(buffer[offset + 1 : end])
-            end += size + 2 if size >= 0 else 0
+            if size >= 0:  # A negative size means null.
+                end += size + 2  # The string and its CRLF.
         elif tag in _LISTS or tag in _MAPS:
-            count += max(0, int(buffer[offset + 1 : end])) * (2 if tag in _MAPS else 1)
-            count += tag == _ATTRIBUTES or (tag == _PUSH and is_nested)  # Neither is an element.
+            length = max(0, int(buffer[offset + 1 : end]))
+            count += 2 * length if tag in _MAPS else length
+            if tag == _ATTRIBUTES or (tag == _PUSH and is_nested):
+                count += 1  # Neither counts as one of the expected values.
         elif tag == _ERROR and edit_error:
             buffer[offset:end] = line = edit_error(buffer[offset:end])
             end = offset + len(line)
         elif tag not in _TYPES:
             raise UndecodableError(_MALFORMED)
+
         offset = end
-        count = count - 1
+        count -= 1
         is_nested = True
     consume(offset)

@@ -107,11 +107,17 @@ def _describe_script(
         digest = script.decode().lower() if is_digest else _remember_script(shared, script)
         title = digest[:6]
         literals = shared.get(f"redis script {digest}").encode()
+
     count = int(key_count[:9]) if key_count.isdigit() else 0
-    words = [*rest[:count][:1], *(it for it in rest[count:][:1] if it in literals.split())]
+    keys = rest[:count]
+    arguments = rest[count:]
+    words = list(keys[:1])
+    if arguments and arguments[0] in literals.split():
+        words.append(arguments[0])
     label = " ".join([name.decode(), title, *map(mask_word, words)])
     if name.endswith(b"_RO"):
         return RedisCommand(label, StepKind.READ, (LOADING,))
+
     # EVAL_RO, which imitates a replica, refuses these commands although a replica executes them.
     called = set(literals.upper().split())
     runs_on_replica = called & {*_PUBLICATIONS, b"PFCOUNT"} and not called & WRITES

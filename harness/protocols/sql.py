@@ -100,7 +100,9 @@ class Isolation(IntEnum):
     @classmethod
     def find(cls, text: str) -> Isolation:
         """Return the level that a text in upper case names, or the weakest one."""
-        return next((it for it in cls if it.name.replace("_", " ") in text), cls.READ_COMMITTED)
+        return next(
+            (level for level in cls if level.name.replace("_", " ") in text), cls.READ_COMMITTED
+        )
 
 
 class _SessionChange(Enum):
@@ -171,7 +173,7 @@ def parse_statements(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
     statements = _parse(sql, quoting)
     is_cut_off = len(sql) > MAX_PREFIX_BYTES - _MAX_HEADER_BYTES
     if is_cut_off and b"SELECT" in sql.upper():  # It may end with SKIP LOCKED.
-        return tuple(replace(it, can_wait=False) for it in statements)
+        return tuple(replace(statement, can_wait=False) for statement in statements)
     return statements
 
 
@@ -323,9 +325,13 @@ class SqlSession:
     def describe(self, statements: Sequence[SqlStatement]) -> Request:
         """Apply the statements of one request, and name it after the most important ones."""
         if len(statements) == 1:
-            errors = self._list_errors(statement := self.resolve(statements[0]))
+            statement = self.resolve(statements[0])
+            errors = self._list_errors(statement)
             return Request(*self._apply(statement), errors)
-        parts = [self._apply(self.resolve(it)) for it in statements] or [("ping", StepKind.SETUP)]
+
+        parts = [self._apply(self.resolve(statement)) for statement in statements]
+        if not parts:
+            parts = [("ping", StepKind.SETUP)]
         kind = min((kind for _, kind in parts), key=list(StepKind).index)
         labels = list(dict.fromkeys(label for label, other in parts if other is kind))
         return Request(", ".join(labels[:_MAX_COMBINED_LABELS]), kind)
@@ -370,7 +376,7 @@ class SqlSession:
         if statement.modifies or statement.locks_rows:
             return True
         has_written = transaction.modifies_shared_table and any(
-            it.partition(" ")[0] in _PREPOSITIONS for it in transaction.writes
+            label.partition(" ")[0] in _PREPOSITIONS for label in transaction.writes
         )
         is_commit = statement.change is _SessionChange.COMMIT
         return has_written and (is_commit or statement.kind is StepKind.READ)
@@ -427,7 +433,7 @@ class SqlSession:
             return ""
         # A function call may only take a lock, so a write to a table is the better name.
         return min(
-            transaction.writes, key=lambda it: it.startswith(("SELECT ", "LOCK")), default=""
+            transaction.writes, key=lambda label: label.startswith(("SELECT ", "LOCK")), default=""
         )
 
 

@@ -244,7 +244,7 @@ def list_deliveries(connection: FakeConnection, requests: list[bytes]) -> list[b
 def test_occurrence_and_count_select_consecutive_requests(connection: FakeConnection) -> None:
     tag = add_step_fault(connection, "error", error="429", occurrence=2, count=2)
     assert list_deliveries(connection, [GET] * 4) == [True, False, False, True]
-    assert sum(isinstance(it, StepReached) for it in connection.affected) == 1
+    assert sum(isinstance(event, StepReached) for event in connection.affected) == 1
     assert connection.faults.remove_rule(tag) == {"requests": 2}
 
 
@@ -318,7 +318,11 @@ def test_positions_restart_with_each_client_operation() -> None:
     for _ in range(10):
         connection.faults.observe(operation, connection.random)
         connection.talk(b"debit\n", b"ok\n", b"credit\n", b"ok\n")
-    assert {it.step.request for it in connection.affected} == {"POST /", "message 1", "message 2"}
+    assert {event.step.request for event in connection.affected} == {
+        "POST /",
+        "message 1",
+        "message 2",
+    }
 
 
 def test_empty_replies_to_a_write_are_a_separate_step() -> None:
@@ -326,9 +330,13 @@ def test_empty_replies_to_a_write_are_a_separate_step() -> None:
     poll = b"*2\r\n$4\r\nLPOP\r\n$4\r\njobs\r\n"
     connection.faults.start_recording([])
     connection.talk(poll, b"$-1\r\n", poll, b"$-1\r\n", poll, b"$1\r\n7\r\n")
-    requests = [(it.occurrence, it.is_waiting) for it in connection.affected if not it.is_reply]
+    requests = [
+        (event.occurrence, event.is_waiting) for event in connection.affected if not event.is_reply
+    ]
     assert requests == [(1, False), (2, False), (3, True), (3, False)]
-    assert [(it.step.request, it.occurrence) for it in connection.affected if it.is_reply] == [
+    assert [
+        (event.step.request, event.occurrence) for event in connection.affected if event.is_reply
+    ] == [
         ("LPOP jobs returning nothing", 1),
         ("LPOP jobs returning nothing", 2),
         ("LPOP jobs", 1),

@@ -29,7 +29,9 @@ def try_action(guard: QuorumGuard, action: Action, result: ActionResult = APPLIE
 
 def is_recoverable(wiped: set[str], leaving: set[str]) -> bool:
     """Return whether a majority has its data, whichever of the removals take effect."""
-    outcomes = (it for size in range(len(leaving) + 1) for it in combinations(leaving, size))
+    outcomes = (
+        removed for size in range(len(leaving) + 1) for removed in combinations(leaving, size)
+    )
     configurations = (set(NODES).difference(removed) for removed in outcomes)
     return not wiped or all(2 * len(members - wiped) > len(members) for members in configurations)
 

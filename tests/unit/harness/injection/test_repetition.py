@@ -69,7 +69,8 @@ def test_sender_gets_its_reply_only_if_the_copy_cannot_contradict_it(
         connection.talk(b"", first)
 
     assert received.to_server == sent
-    assert (received.to_client, received.reset_client) == (first * is_delivered, not is_delivered)
+    assert received.to_client == (first if is_delivered else b"")
+    assert received.reset_client == (not is_delivered)
     assert not connection.open_copies
     assert connection.faults.remove_rule(make_fault(effect).trigger) == {"requests": 1}
     assert "secret" not in repr(connection.affected)

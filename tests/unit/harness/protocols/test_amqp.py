@@ -18,7 +18,7 @@ CONTENT = (ContentHeader(body_size=4), ContentBody(b"ab"), ContentBody(b"cd"))
 
 
 def client(*frames: Any, channel: int = 1) -> Chunk:
-    return True, b"".join(frame.marshal(it, channel) for it in frames)
+    return True, b"".join(frame.marshal(content, channel) for content in frames)
 
 
 def server(*frames: Any, channel: int = 1) -> Chunk:
@@ -42,7 +42,9 @@ CONFIRMS = (client(Confirm.Select()), server(Confirm.SelectOk()))
 
 def prepare(*chunks: Chunk) -> Transcript:
     """Feed chunks and forget their output. Steps whose label has "bad" get any possible error."""
-    transcript = Transcript(lambda it: "".join(it.errors) if "bad" in it.label else "")
+    transcript = Transcript(
+        lambda request: "".join(request.errors) if "bad" in request.label else ""
+    )
     transcript.feed([(True, b"AMQP\x00\x00\x09\x01"), *chunks])
     assert transcript.connection.decoder
     transcript.events = []
@@ -135,7 +137,7 @@ def test_nack_interrupts_no_frame_and_no_message_on_its_channel(channel: int) ->
     _, data = server(Basic.Deliver("tag", 1, routing_key="key"), *CONTENT, channel=channel)
     for cut in range(1, len(data)):
         chunks = [(False, data[:cut]), publish("bad"), (False, data[cut:])]
-        types = [type(it) for it in parse(prepare(*CONFIRMS).feed(chunks).to_client)]
+        types = [type(received) for received in parse(prepare(*CONFIRMS).feed(chunks).to_client)]
         assert len(types) == 5
         assert types.index(Basic.Nack) in ((0, 4) if channel == 1 else range(5))
 

@@ -30,6 +30,9 @@ def test_example_needs_only_a_registry_entry(
         for start in range(0, len(data), chunk_size)
     )
     assert transcript.labels == ["ApiVersions", "Produce", "Fetch"]
-    assert [it[1] for it in transcript.events if it[0] == "end"] == ["ApiVersions", "Fetch"]
+    assert [event[1] for event in transcript.events if event[0] == "end"] == [
+        "ApiVersions",
+        "Fetch",
+    ]
     assert transcript.to_server == requests
     assert transcript.to_client == replies

@@ -58,7 +58,11 @@ class Peers:
         return reported
 
     def find_headers(self, event_type: Any) -> dict[int, list[tuple[str, str]]]:
-        return {it.stream_id: it.headers for it in self.received if isinstance(it, event_type)}
+        return {
+            event.stream_id: event.headers
+            for event in self.received
+            if isinstance(event, event_type)
+        }
 
 
 @pytest.mark.parametrize("table_size", [0, 200, 4096, 65536])
@@ -108,7 +112,9 @@ def test_injected_response_waits_for_an_upload_but_not_for_a_stream() -> None:
     peers.client.send_data(upload, b"x", end_stream=True)
     peers.transfer_all()
     assert list(peers.find_headers(events.ResponseReceived)) == [stream, upload]
-    assert [it.stream_id for it in peers.received if isinstance(it, events.StreamReset)] == [stream]
+    assert [
+        event.stream_id for event in peers.received if isinstance(event, events.StreamReset)
+    ] == [stream]
 
 
 def test_headers_larger_than_a_frame_arrive_after_an_injected_error() -> None:

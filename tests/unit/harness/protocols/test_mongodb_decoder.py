@@ -102,7 +102,9 @@ def test_streamed_replies_are_steps_only_for_a_cursor(name: str, labels: list[st
 def test_error_is_offered_only_for_an_acknowledged_write_to_a_replica_set(
     hello: Document, chunk: Chunk, is_offered: bool
 ) -> None:
-    transcript = decode(chunk, reply({}), hello=hello, choose_error=lambda it: "".join(it.errors))
+    transcript = decode(
+        chunk, reply({}), hello=hello, choose_error=lambda request: "".join(request.errors)
+    )
     assert (b"NotWritablePrimary" in transcript.to_client) is is_offered
     assert transcript.to_server.endswith(chunk[1]) is not is_offered
 

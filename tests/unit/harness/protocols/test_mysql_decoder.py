@@ -27,12 +27,17 @@ def command(payload: bytes) -> bytes:
 )
 def test_replies_are_matched_to_commands(client: str, expected: str) -> None:
     events = Transcript().feed(load_recording(RECORDINGS / "mysql" / f"{client}.jsonl")).events
-    replies = [f"{it[1]} {'(empty)' if it[3] else it[2]}" for it in events if it[0] == "reply"]
+    replies = [
+        f"{event[1]} {'(empty)' if event[3] else event[2]}"
+        for event in events
+        if event[0] == "reply"
+    ]
     assert expected in "; ".join(map(str.strip, replies))
 
 
 def test_read_only_outlasts_a_reset_and_keeps_its_place_in_a_pipeline() -> None:
-    transcript = Transcript(lambda it: "read-only" * (it.label == "DELETE FROM a")).feed(HANDSHAKE)
+    transcript = Transcript(lambda request: "read-only" if request.label == "DELETE FROM a" else "")
+    transcript.feed(HANDSHAKE)
     transcript.to_client.clear()
     payloads = b"\3delete from a", b"\x1f", b"\3delete from b"
     transcript.feed([(True, b"".join(map(command, payloads))), (False, OK * 3)])

@@ -60,7 +60,9 @@ def test_label_and_kind_of_a_publish(subject: str, payload: str, label: str, kin
 def test_random_token_is_masked_with_and_without_digits(template: str, label: str) -> None:
     rng = Random(0)
     alphabets = [string.ascii_letters, string.ascii_uppercase, string.hexdigits] * 30
-    chunks = [publish(template.format("".join(rng.choices(it, k=22)))) for it in alphabets]
+    chunks = [
+        publish(template.format("".join(rng.choices(alphabet, k=22)))) for alphabet in alphabets
+    ]
     assert set(decode(*chunks).labels) == {f"PUB {label}"}
 
 

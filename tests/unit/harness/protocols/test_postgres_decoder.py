@@ -36,7 +36,7 @@ def converse(*turns: bytes) -> Transcript:
 
 
 def label(*turns: bytes) -> list[str]:
-    return [f"{it[2]}: {it[1]}" for it in converse(*turns).events if it[0] == "request"]
+    return [f"{event[2]}: {event[1]}" for event in converse(*turns).events if event[0] == "request"]
 
 
 @pytest.mark.parametrize(

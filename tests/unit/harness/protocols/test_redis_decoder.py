@@ -10,7 +10,7 @@ from weaklink.harness.protocols.decoder import SharedTable
 
 def command(*words: str) -> bytes:
     return "".join(
-        [f"*{len(words)}\r\n", *(f"${len(it.encode())}\r\n{it}\r\n" for it in words)]
+        [f"*{len(words)}\r\n", *(f"${len(word.encode())}\r\n{word}\r\n" for word in words)]
     ).encode()
 
 

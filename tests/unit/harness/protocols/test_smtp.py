@@ -40,7 +40,10 @@ def test_error_follows_pipelined_replies(
     transcript.feed([*PIPELINE, (False, replies), (True, message + b"QUIT\r\n")])
 
     assert transcript.to_server.endswith(ENVELOPE + b"RSET\r\nQUIT\r\n")
-    assert [bytes(it[:3]) for it in transcript.to_client.splitlines()[4:]] == [recipient, *codes]
+    assert [bytes(line[:3]) for line in transcript.to_client.splitlines()[4:]] == [
+        recipient,
+        *codes,
+    ]
 
 
 def test_last_chunk_is_the_write() -> None:

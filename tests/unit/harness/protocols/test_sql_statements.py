@@ -10,7 +10,9 @@ SECRET = "from zzz; zzz; update zzz"
 
 def describe_last(sql: str, quoting: Quoting = Quoting.POSTGRES) -> Request:
     session = SqlSession(is_mysql=quoting is Quoting.MYSQL)
-    return [session.describe([it]) for it in parse_statements(sql.encode(), quoting)][-1]
+    return [session.describe([statement]) for statement in parse_statements(sql.encode(), quoting)][
+        -1
+    ]
 
 
 @pytest.mark.parametrize(
@@ -35,9 +37,11 @@ def describe_last(sql: str, quoting: Quoting = Quoting.POSTGRES) -> Request:
 )
 def test_literal_reaches_no_label_wherever_it_is_cut(quoting: Quoting, template: str) -> None:
     sql = f"select {template.replace('%', SECRET)} from t".encode()
-    assert [it.label for it in parse_statements(sql, quoting)] == ["SELECT FROM t"]
+    assert [statement.label for statement in parse_statements(sql, quoting)] == ["SELECT FROM t"]
     for end in range(len(sql)):
-        assert not any("z" in it.label.lower() for it in parse_statements(sql[:end], quoting))
+        assert not any(
+            "z" in statement.label.lower() for statement in parse_statements(sql[:end], quoting)
+        )
 
 
 @pytest.mark.parametrize(
