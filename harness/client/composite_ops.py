@@ -155,7 +155,8 @@ class RecipeClient:
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Start a composite operation, and execute its `run` generator until it first waits."""
         assert self._op is None, f"{op.f} invoked while {self._op} is open"
-        self._op, self._coroutine = op, self.run(op, now)
+        self._coroutine = self.run(op, now)
+        self._op = op
         self._deadline = now + self.timeout
         self.now = now
         self.request_count = self.event_count = 0

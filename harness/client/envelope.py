@@ -31,19 +31,23 @@ def find_error_condition(
     status = response.status
     conditions = (*request.ok_if, *request.fail_if, *request.unknown_if)
     is_classified = request.handles_status(status) or any(
-        it.applies_to(status) for it in conditions
+        condition.applies_to(status) for condition in conditions
     )
     if is_classified or not isinstance(body, dict):
         return ""
+
     signs = _list_error_signs(body)
     selected = set(re.findall(r"(?<![\w.?])\w+", " ".join((*paths, *request.capture.values()))))
     if not signs or selected & body.keys() & {"error", "errors", "ok", "success", "status"}:
         return ""
+
     is_record = is_read and any(
         value and not _ERROR_ENVELOPE_KEY.fullmatch(_normalize(key)) for key, value in body.items()
     )
-    if is_record and "jsonrpc" not in body and not ("ok" in signs and signs[1:]):
+    has_ok_and_other_sign = "ok" in signs and len(signs) > 1
+    if is_record and "jsonrpc" not in body and not has_ok_and_other_sign:
         return ""
+
     if (key := signs[0]) in ("error", "errors"):
         return f"{{path: {key}}}"
     return f"{{path: {key}, equals: {format_text(body[key])}}}"

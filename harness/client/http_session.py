@@ -70,8 +70,12 @@ class HttpSession:
         self.placeholders = placeholders
         self.has_login = True
         self.is_rejected = self.is_used = False
-        self.login_paths = {urlsplit(it.post).path.rstrip("/") for it in requests if it.post}
-        self._login_pages = {urlsplit(it.get).path.rstrip("/") for it in requests if it.get}
+        self.login_paths = {
+            urlsplit(request.post).path.rstrip("/") for request in requests if request.post
+        }
+        self._login_pages = {
+            urlsplit(request.get).path.rstrip("/") for request in requests if request.get
+        }
 
     async def send(
         self, http: NodeHttpConnection, template: HttpRequest, arguments: Mapping[str, Any]

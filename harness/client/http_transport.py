@@ -185,14 +185,17 @@ class _HttpStream:
             h11.RemoteProtocolError: If the response is malformed.
         """
         assert self._reader is not None and self._writer is not None
-        protocol, body = self._protocol, await request.aread()
+        protocol = self._protocol
+        body = await request.aread()
         head = h11.Request(
             method=request.method, target=request.url.raw_path, headers=request.headers.raw
         )
-        chunks = [protocol.send(head), protocol.send(h11.Data(data=body)) if body else b""]
-        self._writer.write(
-            b"".join(chunk or b"" for chunk in (*chunks, protocol.send(h11.EndOfMessage())))
-        )
+        chunks = [protocol.send(head)]
+        if body:
+            chunks.append(protocol.send(h11.Data(data=body)))
+        chunks.append(protocol.send(h11.EndOfMessage()))
+        self._writer.write(b"".join(filter(None, chunks)))
+
         response: Any = None
         content: list[bytes] = []
         while not isinstance(event := protocol.next_event(), h11.EndOfMessage):
@@ -205,6 +208,7 @@ class _HttpStream:
                 response = event
             elif isinstance(event, h11.Data):
                 content.append(bytes(event.data))
+
         if protocol.our_state is h11.DONE and protocol.their_state is h11.DONE:
             protocol.start_next_cycle()
         return httpx.Response(

@@ -105,13 +105,16 @@ class OperationsOptions(WorkloadOptions):
             for path, request in _pair_with_paths(("operations", name), requests)[1:]:
                 message = "applies to the whole operation; move it to the first request"
                 yield from _reject_frequency(path, request, message)
-        for path, request in _pair_with_paths((LOGIN,), self.login) if self.login else ():
+
+        if not self.login:
+            return
+        for path, request in _pair_with_paths((LOGIN,), self.login):
             yield from _reject_frequency(path, request, "does not apply to the login step")
             yield from request.reject_keys(("retry_for",), "does not apply to the login step", path)
             if request.expect is not UNSET:
                 message = "does not apply to the login step; use `ok_if` or `fail_if`"
                 yield OptionError((*path, "expect"), message, OptionCode.CONFLICT)
-        if self.login and LOGIN in self.operations:
+        if LOGIN in self.operations:
             message = "`{login.NAME}` refers to the login step; give this operation another name"
             yield OptionError(("operations", LOGIN), message, OptionCode.CONFLICT)
 

@@ -225,19 +225,21 @@ def combine_outcomes(requests: Sequence[RequestOutcome]) -> RequestOutcome:
     or a successful read.
     """
     cause = max(
-        (it for it in requests if it.code),
-        key=lambda it: (
-            it.type != OK,
-            not it.is_declared,
-            it.code == SUSPECTED_ERROR,
-            not it.is_served,
-            not it.is_read,
+        (request for request in requests if request.code),
+        key=lambda request: (
+            request.type != OK,
+            not request.is_declared,
+            request.code == SUSPECTED_ERROR,
+            not request.is_served,
+            not request.is_read,
         ),
         default=RequestOutcome(),
     )
     if cause.type == OK or cause.is_declared:
         return cause
-    had_no_effect = all(it.type == FAIL or (it.type == OK and it.is_read) for it in requests)
+    had_no_effect = all(
+        request.type == FAIL or (request.type == OK and request.is_read) for request in requests
+    )
     return replace(cause, type=FAIL if had_no_effect else INFO)
 
 

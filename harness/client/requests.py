@@ -218,7 +218,9 @@ class ServiceRequest(HttpRequest):
             yield from self.reject_keys(("on_no_rows",), "applies only to `sql`")
         if self.kind in (RequestKind.SQL, RequestKind.REDIS):
             with_status = [
-                key for key in CONDITION_KEYS if any(it.status for it in getattr(self, key))
+                key
+                for key in CONDITION_KEYS
+                if any(condition.status for condition in getattr(self, key))
             ]
             yield from self.reject_keys(with_status, f"a `{self.kind}` response has no `status`")
 

@@ -218,7 +218,7 @@ def _apply_to_error(request: ServiceRequest, outcome: RequestOutcome) -> Request
 
     def matches(conditions: Sequence[ResponseCondition]) -> bool:
         message = ServiceResponse(outcome.detail, is_text=True)
-        return message.matches_any([it for it in conditions if it.contains])
+        return message.matches_any([condition for condition in conditions if condition.contains])
 
     if matches(request.unknown_if):
         return replace(outcome, type=INFO, is_served=False, is_declared=True)

@@ -189,40 +189,52 @@ class RequestSender:
         `captures_secrets`, each captured value is redacted, even if a later request fails.
         `check` evaluates the `expect` of each request.
         """
-        connections = [self._get_connection(op.f, *item) for item in enumerate(requests)]
+        connections = [
+            self._get_connection(op.f, index, request) for index, request in enumerate(requests)
+        ]
         fields = dict(op.value)
         outcomes = list[RequestOutcome]()
         checks = 0
         reuses_login = session.has_login and session.is_used
         session.is_used = True
+
         for connection in connections:
             request = connection.request
             is_last = connection is connections[-1]
             placeholders = {**self._placeholders, **session.placeholders, **fields}
             (outcome, response), retried = await self._send(connection, placeholders, session)
-            outcomes += [replace(it, type=OK) for it in retried]  # Keep their errors.
+            # Keep the errors of retried attempts, but do not let them decide the outcome's type.
+            outcomes += [replace(attempt, type=OK) for attempt in retried]
+
             unresolved = find_indeterminate_attempt(retried)
             if unresolved and outcome.type != OK:
                 outcome = unresolved
             elif check and (outcome.is_read or not unresolved):
                 outcome = check(request, outcome, response, placeholders)
-            checks += outcome.is_checked
+            if outcome.is_checked:
+                checks += 1
+
             if response and _may_continue(outcome):
                 captured, problem = capture_fields(request, response, placeholders)
                 fields |= captured
-                for value in captured.values() if captures_secrets else ():
-                    register_captured_secret(value)
+                if captures_secrets:
+                    for value in captured.values():
+                        register_captured_secret(value)
                 if problem:
                     failure = _fail_capture(request, response, outcome, problem, is_last)
                     outcomes.append(unresolved or failure)
                     break
+
             if outcome.is_read and not (is_last or outcome.is_served or outcome.is_declared):
                 outcome = replace(outcome, type=FAIL)  # It only prepared the other requests.
             outcomes.append(outcome)
             if not _may_continue(outcome):
                 break
+
         outcome = combine_outcomes(outcomes)
-        nodes = [it.target.node.name for it in connections if not it.request.run]
+        nodes = [
+            connection.target.node.name for connection in connections if not connection.request.run
+        ]
         value = fields if _may_continue(outcome) else op.value
         op = replace(op, value=value, node=nodes[-1] if nodes else op.node)
         return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
@@ -266,8 +278,15 @@ def _fail_capture(
         return RequestOutcome(FAIL, NOT_FOUND_CODE, is_declared=True)
     if outcome.code == SUSPECTED_ERROR:
         return outcome
+
+    if is_last:
+        outcome_type = OK
+    elif outcome.is_read:
+        outcome_type = FAIL
+    else:
+        outcome_type = INFO  # This write took effect, but the later requests cannot be sent.
     return RequestOutcome(
-        OK if is_last else FAIL if outcome.is_read else INFO,
+        outcome_type,
         CAPTURE_FAILED,
         problem.message,
         is_served=not may_be_truncated(response),
@@ -300,16 +319,20 @@ async def capture_values(
         )
     finally:
         await sender.close()
-    is_complete = all(name in completion.value for it in requests for name in it.capture)
+
+    is_complete = all(name in completion.value for request in requests for name in request.capture)
     # A registration may lead to the login page, and the later requests then show if it worked.
     is_redirect = (
         completion.code == SUSPECTED_ERROR and get_operation_report(completion).status >= 300
     )
     if is_complete and (completion.type == OK or is_redirect):
         return dict(completion.value)
+
     args = completion.error if isinstance(completion.error, list) else [completion.error]
     if completion.code == SUSPECTED_ERROR:
         args = [args[0], f"{args[1]}; classify this response with `fail_if` or `ok_if`"]
     if completion.type != FAIL:
         raise IndeterminateError(*args)
-    raise (DeclaredFailureError if completion.declared else DefiniteFailureError)(*args)
+    if completion.declared:
+        raise DeclaredFailureError(*args)
+    raise DefiniteFailureError(*args)

@@ -475,7 +475,7 @@ def _convert_cell(column: SqlColumn, cell: Any) -> Any:
     if isinstance(cell, float) and column.type_name == "float4" and math.isfinite(cell):
         # Use the shortest numeral that identifies the single-precision number, as psql does.
         candidates = (float(f"{cell:.{digits}g}") for digits in range(6, 10))
-        return next(it for it in candidates if array("f", [it]) == array("f", [cell]))
+        return next(number for number in candidates if array("f", [number]) == array("f", [cell]))
     return to_json_value(cell)
 
 

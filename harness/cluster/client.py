@@ -469,7 +469,9 @@ class Cluster(FaultInjector):
         lines += self._format_faults() or ["  no faults were injected"]
         if isinstance(self._system, SupportsContainers):
             with suppress(WeaklinkError):  # The cluster is closed, or has failed.
-                lines += [f"  {self._redact(it)}" for it in self._call("describe_blocked_calls")]
+                lines += [
+                    f"  {self._redact(hint)}" for hint in self._call("describe_blocked_calls")
+                ]
         for node in self.nodes:
             tail = self._redact(self.logs(node)).splitlines()[-LOG_TAIL_LINES:]
             lines.append(f"  last log lines of {node}:" if tail else f"  {node} logged nothing")

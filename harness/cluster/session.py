@@ -278,7 +278,7 @@ class ClusterSession(BaseClusterSession):
     async def describe_blocked_calls(self) -> list[str]:
         """Return a hint for each server outside the system that a node has tried to reach."""
         notes = await self._cluster.collect_notes()
-        return [it.message for it in notes if it.code is NoteCode.SERVICE_UNREACHABLE]
+        return [note.message for note in notes if note.code is NoteCode.SERVICE_UNREACHABLE]
 
     async def list_undecoded_flows(self) -> list[TrafficFlow]:
         """Return the traffic whose steps are labeled only by their position."""
