@@ -89,9 +89,17 @@ def check_isolation(
 
 def list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
     """Yield each reason why a service cannot be isolated."""
+    yield from _check_keys(service)
+    yield from _check_storage(service, model)
+    yield from _check_fixed_addresses(service, model)
+
+
+def _check_keys(service: ServiceConfig) -> Iterator[str]:
+    """Yield a problem for each setting that is unsupported, or gives access to the machine."""
     for key in sorted(service.keys() - _KEPT_KEYS - _TRANSLATED_KEYS - _DROPPED_KEYS):
         if service[key] and not key.startswith("x-"):
             yield f"`{key}` {_REJECTED_KEYS.get(key, 'is not supported')}"
+
     for key, private in (
         ("network_mode", ("bridge", "default", "none")),
         ("ipc", ("private", "shareable", "none")),
@@ -99,29 +107,41 @@ def list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
     ):
         if service.get(key, private[0]) not in private:
             yield f"each node needs a private namespace, but it has `{key}: {service[key]}`"
+
     for capability in service.get("cap_add", ()):
         if capability.upper().removeprefix("CAP_") in _REJECTED_CAPABILITIES:
             yield f"`cap_add: {capability}` lets it change the machine's kernel or clock"
+
     for context in service.get("build", {}).get("additional_contexts", {}).values():
         if context.startswith("service:"):
             yield f"the build context `{context}` is not supported"
+
+
+def _check_storage(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
+    """Yield a problem for each device, mount, secret or config that cannot be isolated."""
     for device in service.get("devices", ()):
         path = device["source"] if isinstance(device, Mapping) else device.partition(":")[0]
         if stat.S_ISBLK(_file_mode(path)):
             yield f"it uses the disk {path}"
+
     for mount in service.get("volumes", ()):
         if mount["type"] == "bind":
             yield from _check_bind_mount(unescape(mount["source"]), mount)
         elif mount["type"] not in ("volume", "tmpfs", "image"):
             yield f"mounts of the type {mount['type']} are not supported"
+
     for key, definitions in (("secrets", model.secrets), ("configs", model.configs)):
         for reference in (*service.get(key, ()), *service.get("build", {}).get(key, ())):
             if not definitions[reference["source"]].keys() & {"file", "content"}:
                 yield f"{reference['source']} in its `{key}` is external"
-    everything = str([{**it, "networks": None} for it in model.services.values()])
+
+
+def _check_fixed_addresses(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
+    """Yield a problem for each fixed IP address of a service that other settings refer to."""
+    other_settings = str([{**other, "networks": None} for other in model.services.values()])
     for network in (service.get("networks") or {}).values():
         address = (network or {}).get("ipv4_address")
-        if address and re.search(rf"(?<![\d.]){re.escape(address)}(?!\d)", everything):
+        if address and re.search(rf"(?<![\d.]){re.escape(address)}(?!\d)", other_settings):
             yield f"the file relies on its fixed address {address}; use the service's name instead"
 
 
@@ -130,13 +150,13 @@ def _check_bind_mount(source: str, mount: Mapping[str, Any]) -> Iterator[str]:
         return
     path = PurePosixPath(os.path.realpath(source))
     is_socket = stat.S_ISSOCK(_file_mode(source)) or source.endswith(".sock")
+    may_contain_sockets = not stat.S_ISREG(_file_mode(source)) and any(
+        path.is_relative_to(directory) or PurePosixPath(directory).is_relative_to(path)
+        for directory in _SOCKET_DIRECTORIES
+    )
     if is_socket and re.search("docker|podman|containerd", source):
         yield f"it mounts the engine's socket, {source}, and could control your containers"
-    elif is_socket or any(
-        path.is_relative_to(it) or PurePosixPath(it).is_relative_to(path)
-        for it in _SOCKET_DIRECTORIES
-        if not stat.S_ISREG(_file_mode(source))
-    ):
+    elif is_socket or may_contain_sockets:
         yield f"it mounts {source}, through which it could reach this machine's servers"
     elif _needs_copy(mount) and any(map(path.is_relative_to, _SYSTEM_DIRECTORIES)):
         yield f"it can write to {source}, which cannot be copied"
@@ -200,7 +220,7 @@ def derive_identity(name: str, node: NodeId, replica: int, model: ComposeModel) 
         hostname=service.get("hostname") or node.replace("_", "-"),
         aliases=tuple(dict.fromkeys([*list_aliases(name, model), node, container_name])),
         extra_hosts=tuple(entry.replace("=", ":", 1) for entry in extra_hosts),
-        sysctls={key: str(it) for key, it in _get_sysctls(service) if key.startswith("net.")},
+        sysctls={key: str(value) for key, value in _get_sysctls(service) if key.startswith("net.")},
     )
 
 
@@ -257,18 +277,23 @@ def list_inline_files(model: ComposeModel) -> dict[str, str]:
 def list_memory_volumes(model: ComposeModel) -> dict[str, Mapping[str, str]]:
     """Return `ContainerProject.memory_volumes`. Other driver options name the user's storage."""
     options = {name: volume.get("driver_opts", {}) for name, volume in model.volumes.items()}
-    return {name: it for name, it in options.items() if it.get("type") == "tmpfs"}
+    return {name: settings for name, settings in options.items() if settings.get("type") == "tmpfs"}
 
 
 def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerSpec:
     """Return the container of one node of a service that has passed `check_isolation`."""
     service = model.services[name]
     config = {key: value for key, value in service.items() if key in _KEPT_KEYS}
-    config["sysctls"] = {key: it for key, it in _get_sysctls(service) if not key.startswith("net.")}
+    config["sysctls"] = {
+        key: value for key, value in _get_sysctls(service) if not key.startswith("net.")
+    }
     if resources := (service.get("deploy") or {}).get("resources"):
         config["deploy"] = {"resources": resources}
     if "security_opt" in config:
-        config["security_opt"] = [_locate_profile(it, model) for it in config["security_opt"]]
+        config["security_opt"] = [
+            _locate_profile(option, model) for option in config["security_opt"]
+        ]
+
     config["volumes"] = []
     volumes = []
     copies = []
@@ -287,10 +312,11 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
             config["volumes"].append(mount)
         elif mount["source"] == _SHARED_MEMORY:
             config["volumes"].append({"type": "tmpfs", "target": mount["target"]})
-        elif _needs_copy(mount) or any(_overlap(mount["source"], it) for it in changeable):
+        elif _needs_copy(mount) or any(_overlap(mount["source"], source) for source in changeable):
             copies.append({**mount, "source": unescape(mount["source"]), "bind": {}})
         else:
             config["volumes"].append(mount)
+
     builder = _find_builder(name, model)
     health = service.get("healthcheck") or {}
     test = ["NONE"] if health.get("disable") else list(map(unescape, health.get("test") or ()))
@@ -320,9 +346,8 @@ def _list_file_mounts(service: ServiceConfig, model: ComposeModel) -> Iterator[d
         for reference in service.get(key, ()):
             name = reference["source"]
             mode = reference.get("mode", _DEFAULT_FILE_MODE)
-            owners = (
-                int(it) if (it := str(reference.get(k))).isdecimal() else 0 for k in ("uid", "gid")
-            )
+            owner_ids = (str(reference.get("uid")), str(reference.get("gid")))
+            owners = [int(text) if text.isdecimal() else 0 for text in owner_ids]
             attributes = [int(mode, 8) if isinstance(mode, str) else mode, *owners]
             yield {
                 **({} if definitions[name].get("file") else {FILE_ATTRIBUTES: attributes}),

@@ -53,7 +53,7 @@ class ComposeModel(Struct, frozen=True):
 
     def is_awaited(self, name: str, condition: str) -> bool:
         """Return whether any service depends on the service `name` with this condition."""
-        edges = (it.get("depends_on", {}).get(name, {}) for it in self.services.values())
+        edges = (service.get("depends_on", {}).get(name, {}) for service in self.services.values())
         return any(edge.get("condition") == condition for edge in edges)
 
 
@@ -134,7 +134,9 @@ def _read_config(options: ComposeOptions, *flags: str) -> bytes:
     result = _run_config(options, *flags)
     if result.returncode:
         lines = result.stderr.decode(errors="replace").strip().splitlines()
-        problem = truncate_middle(" ".join(it for it in lines if "level=warning" not in it), 600)
+        problem = truncate_middle(
+            " ".join(line for line in lines if "level=warning" not in line), 600
+        )
         hint = "; set it in `variables`" if "required variable" in problem else ""
         if re.search(r"env file \S+ not found", problem):
             hint = "; create it, even if you exclude the service that uses it"

@@ -41,9 +41,9 @@ def list_logins(variables: Mapping[str, str]) -> Iterator[tuple[str, DatabaseLog
         elif url := _URL.fullmatch(value[:MAX_LENGTH]):
             yield name, DatabaseLogin(*map(unquote, url.groups("")))
         else:
-            yield from (
-                (name, it) for _, it in list_logins(dict(_SETTING.findall(value[:MAX_LENGTH])))
-            )
+            settings = dict(_SETTING.findall(value[:MAX_LENGTH]))
+            for _, login in list_logins(settings):
+                yield name, login
 
 
 def replace_random_root_password(variables: Mapping[str, str]) -> dict[str, str]:
@@ -53,7 +53,11 @@ def replace_random_root_password(variables: Mapping[str, str]) -> dict[str, str]
     """
     if not any(variables.get(f"{prefix}RANDOM_ROOT_PASSWORD") for prefix in _MYSQL_PREFIXES):
         return {}
-    return {it + name: value for it in _MYSQL_PREFIXES for name, value in _KNOWN_ROOT_LOGIN.items()}
+    return {
+        prefix + name: value
+        for prefix in _MYSQL_PREFIXES
+        for name, value in _KNOWN_ROOT_LOGIN.items()
+    }
 
 
 def _find_value(variables: Mapping[str, str], prefix: str, suffixes: str) -> str:

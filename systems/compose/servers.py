@@ -187,15 +187,20 @@ def find_endpoint(
 
 def is_database_program(name: str) -> bool:
     """Return whether a program is a server whose data a sweep could compare."""
-    return any(re.fullmatch(_SERVER_KINDS[it].program_pattern, name) for it in DATABASE_PROTOCOLS)
+    return any(
+        re.fullmatch(_SERVER_KINDS[protocol].program_pattern, name)
+        for protocol in DATABASE_PROTOCOLS
+    )
 
 
 def find_project_logins(model: ComposeModel) -> dict[str, DatabaseLogin]:
     """Return the possible logins in the variables of all services, by "service.VARIABLE"."""
     return {
         f"{name}.{variable}": login
-        for name, it in model.services.items()
-        for variable, login in list_logins(_read_file_variables(it, model) | get_environment(it))
+        for name, service in model.services.items()
+        for variable, login in list_logins(
+            _read_file_variables(service, model) | get_environment(service)
+        )
     }
 
 
@@ -226,8 +231,14 @@ def _format_url(kind: _ServerKind, login: DatabaseLogin) -> str:
     user, password, database = (
         quote(part, safe="") for part in (login.user, login.password, login.database)
     )
-    credentials = f"{user}:{password}@" if password else f"{user}@" if user else ""
-    return f"{kind.scheme}://{credentials}{{address}}:{{client}}{f'/{database}' * bool(database)}"
+    if password:
+        credentials = f"{user}:{password}@"
+    elif user:
+        credentials = f"{user}@"
+    else:
+        credentials = ""
+    path = f"/{database}" if database else ""
+    return f"{kind.scheme}://{credentials}{{address}}:{{client}}{path}"
 
 
 def _list_declared_ports(service: ServiceConfig) -> tuple[int, ...]:
@@ -276,12 +287,11 @@ def _runs_server(service: ServiceConfig, words: Sequence[str], kind: _ServerKind
 
 def _read_file_variables(service: ServiceConfig, model: ComposeModel) -> dict[str, str]:
     """Return the values that the image reads from secrets, as for POSTGRES_PASSWORD_FILE."""
-    definitions = {
-        str(PurePosixPath("/run/secrets", it.get("target") or it["source"])): model.secrets.get(
-            it["source"], {}
-        )
-        for it in service.get("secrets", ())
-    }
+    definitions = {}
+    for reference in service.get("secrets", ()):
+        target = PurePosixPath("/run/secrets", reference.get("target") or reference["source"])
+        definitions[str(target)] = model.secrets.get(reference["source"], {})
+
     values = {}
     for name, path in get_environment(service).items():
         if name.endswith("_FILE") and (secret := definitions.get(path)):

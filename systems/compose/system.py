@@ -366,19 +366,23 @@ class _Layout:
         """Yield an error for each host name of a stub that would also lead somewhere else."""
         earlier: set[str] = set()
         for name, stub in self._stubs.items():
-            for host in (it for it in stub.host_names if it not in earlier):
+            for host in stub.host_names:
+                if host in earlier:
+                    continue
                 if conflict := next(self._describe_other_uses(host, name), ""):
                     message = f"{host} is also {conflict}; remove it from one of them"
                     yield OptionError(("services", name, "hosts"), message, OptionCode.CONFLICT)
             earlier.update(stub.host_names)
 
     def _describe_other_uses(self, host: str, stub: str) -> Iterator[str]:
-        for member in (it for it in (*self._configs, *self._stubs) if it != stub):
+        for member in (*self._configs, *self._stubs):
+            if member == stub:
+                continue
             for replica, node in enumerate(self._nodes[member], 1):
                 identity = self._derive_identity(member, node, replica)
                 if host in map(str.lower, identity.aliases):
                     yield f"a name of the service {member}"
-                if any(it.lower().startswith(f"{host}:") for it in identity.extra_hosts):
+                if any(entry.lower().startswith(f"{host}:") for entry in identity.extra_hosts):
                     yield f"in the `extra_hosts` of the service {member}"
 
     def _find_plan_key(self, member: str) -> str:
@@ -396,7 +400,7 @@ class _Layout:
 
     def _list_members(self, service: str) -> list[str]:
         """Return the members that a name of the plan stands for."""
-        return [name for name, it in self._service_of.items() if service in (name, it)]
+        return [name for name, owner in self._service_of.items() if service in (name, owner)]
 
     def _find_endpoint(self, member: str) -> Endpoint:
         config = self.model.services.get(member, {})
@@ -418,12 +422,15 @@ class _Layout:
         for member, service in self._service_of.items():
             nodes.setdefault(service, []).extend(self._nodes[member])
         placeholders = empty_placeholders(
-            {k: v for k, v in nodes.items() if k not in self.jobs},
-            has_tls_stub=any(it.tls or it.hosts for it in self._stubs.values()),
+            {service: members for service, members in nodes.items() if service not in self.jobs},
+            has_tls_stub=any(stub.tls or stub.hosts for stub in self._stubs.values()),
         )
+
         adapters: dict[str, ExternalSystem] = {}
         errors: list[OptionError] = []
-        for service in (name for name in nodes if name not in self.requests):
+        for service in nodes:
+            if service in self.requests:
+                continue
             member = self._list_members(service)[0]
             with collect_errors(errors, "services", self._find_plan_key(member)):
                 adapters[service] = (
@@ -507,12 +514,15 @@ class _Layout:
 
     def list_start_groups(self) -> list[list[str]]:
         """Return the services in groups that start after each other. Raises OptionError."""
-        sorter = TopologicalSorter({it: self._list_dependencies(it) for it in self._service_of})
+        sorter = TopologicalSorter(
+            {member: self._list_dependencies(member) for member in self._service_of}
+        )
         try:
             sorter.prepare()
         except CycleError as error:
             message = f"the dependencies form a cycle: {' -> '.join(error.args[1][::-1])}"
             raise OptionError(("services",), message, OptionCode.CONFLICT) from None
+
         depths: dict[str, int] = {}
         depth = 0
         while sorter.is_active():
@@ -644,13 +654,10 @@ def _unknown_service_error(path: OptionPath, name: str, known: set[str]) -> Opti
 
 def _list_stub_ports(stub: StubService, declared: Sequence[int]) -> tuple[int, ...]:
     """Return the ports of a stub that replaces a service with the `declared` ports."""
-    if (
-        stub.stub == "smtp"
-    ):  # A mail catcher has a web interface too, and often publishes only that.
-        candidates = [
-            *(it for it in declared if it in COMMON_SMTP_PORTS),
-            SMTP_STUB_PORTS[stub.tls],
-        ]
+    if stub.stub == "smtp":
+        # A mail catcher has a web interface too, and often publishes only that port.
+        candidates = [port for port in declared if port in COMMON_SMTP_PORTS]
+        candidates.append(SMTP_STUB_PORTS[stub.tls])
     else:
         candidates = [*declared, HTTP_STUB_PORTS[stub.tls]]
     return tuple(dict.fromkeys((candidates[0], *stub.host_ports)))

@@ -189,11 +189,15 @@ def format_section(
     >>> format_section(make_settings(SettingReason.PLAN, {"fsync": False, "n": 1}), false="off")
     {'fsync': 'off', 'n': '1'}
     """
-    return {
-        s.name: (true if s.value else false) if isinstance(s.value, bool) else str(s.value)
-        for s in settings
-        if s.section == section
-    }
+    texts = {}
+    for setting in settings:
+        if setting.section != section:
+            continue
+        if isinstance(setting.value, bool):
+            texts[setting.name] = true if setting.value else false
+        else:
+            texts[setting.name] = str(setting.value)
+    return texts
 
 
 def nest_settings(values: Iterable[tuple[Sequence[str], Any]]) -> dict[str, Any]:

@@ -367,7 +367,8 @@ class EtcdClient:
 
     async def _elements(self, op: Op) -> Op:
         """Read all elements of the set `op.key`, with one range request."""
-        start, end = f"s{op.key}/", f"s{op.key}0"  # "0" follows "/" in ASCII.
+        start = f"s{op.key}/"
+        end = f"s{op.key}0"  # "0" follows "/" in ASCII.
         response = await self._get({"key": _encode_base64(start), "range_end": _encode_base64(end)})
         return ok(op, sort_elements(_decode_value(kv) for kv in response.get("kvs", ())))
 
@@ -654,13 +655,16 @@ def _parse_watch_response(result: Mapping[str, Any], elapsed: int) -> report.Wat
         prev_kv = _parse_key_value(event["prev_kv"]) if "prev_kv" in event else None
         fields = kv.key, kv.value, kv.mod_revision, is_create, prev_kv
         events.append(report.EtcdWatchEvent(report.PUT if is_put else report.DELETE, *fields))
-    error = (
-        report.COMPACTED_ERROR
-        if "compact_revision" in result
-        else "canceled" * ("canceled" in result)
-    )
+
+    if "compact_revision" in result:
+        error = report.COMPACTED_ERROR
+    elif "canceled" in result:
+        error = "canceled"
+    else:
+        error = ""
     revision = int(result["header"].get("revision", 0))
-    return report.WatchResponse(tuple(events), not (events or error), revision, elapsed, error)
+    is_progress_notification = not (events or error)
+    return report.WatchResponse(tuple(events), is_progress_notification, revision, elapsed, error)
 
 
 def _initial_cluster_flags(node: NodeAddress, addresses: NodeAddresses) -> dict[str, str]:

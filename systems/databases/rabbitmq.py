@@ -61,7 +61,9 @@ from weaklink.systems.databases.database_options import RabbitMQOptions
 SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # The wrapper on PATH needs a dedicated user.
 USER = "weaklink"
 SILENCED_LOGGERS = ("aio_pika", "aiormq")  # Their errors are already in the history.
-ERLANG, ENVIRONMENT = "erlang", "environment"  # Sections of the settings.
+# Sections of the settings.
+ERLANG = "erlang"
+ENVIRONMENT = "environment"
 CLOSE_TIMEOUT_S = 0.5  # Short, because the broker may be unreachable.
 
 # Peers stay registered with epmd for as long as the connections are open.
@@ -347,7 +349,10 @@ async def _consume(op: Op, queue: Any) -> Op:
             break
     if last is not None:
         await last.ack(multiple=True)
-    return ok(op, values if op.f == "drain" else values[0] if values else None)
+
+    if op.f == "drain":
+        return ok(op, values)
+    return ok(op, values[0] if values else None)
 
 
 def classify_error(op: Op, error: BaseException) -> Op:

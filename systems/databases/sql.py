@@ -169,8 +169,9 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         Raises:
             InfrastructureError: If a `setup` statement fails.
         """
-        for table in self.table_settings() if self.serves_workload else ():
-            await session.execute(table.value)
+        if self.serves_workload:
+            for table in self.table_settings():
+                await session.execute(table.value)
 
         async def connect_and_run() -> None:
             with closing(await self.connect(node)) as own_session:

@@ -472,11 +472,11 @@ def _convert_stat(stat: Any, path: str = "") -> dict[str, Any]:
         "mzxid": stat.mzxid,
         "pzxid": stat.pzxid,
         "version": stat.version,
-        "cversion": stat.cversion + is_root,
+        "cversion": stat.cversion + 1 if is_root else stat.cversion,
         "aversion": stat.aversion,
         "ephemeralOwner": hex(stat.ephemeralOwner & (1 << 64) - 1) if stat.ephemeralOwner else None,
         "dataLength": stat.dataLength,
-        "numChildren": stat.numChildren - is_root,
+        "numChildren": stat.numChildren - 1 if is_root else stat.numChildren,
         "ctime": stat.ctime,
         "mtime": stat.mtime,
     }

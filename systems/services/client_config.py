@@ -85,8 +85,9 @@ class ClientOptions(Options):
             yield from check_placeholders(("redis", f), command, example_placeholders(f))
         for f, text in (self.text or {}).items():
             yield from check_text_requests(("text", f), text, f)
-        for f, statements in self.sql.statements.items() if self.sql else ():
-            yield from check_statements(("sql", f), statements, example_placeholders(f))
+        if self.sql:
+            for f, statements in self.sql.statements.items():
+                yield from check_statements(("sql", f), statements, example_placeholders(f))
         yield from check_placeholders(("command",), self.command, ("node", "address", "client"))
         for name, value in self.headers.items():
             yield from check_placeholders(("headers", name), value, ())

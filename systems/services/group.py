@@ -98,12 +98,18 @@ class ServiceGroup(MultiServiceSystem):
             for name, spec in self._adapters.items()
             if name not in self._oneshot_jobs
         }
-        self.stubs = {name: it for name, it in self._adapters.items() if isinstance(it, StubSystem)}
+        self.stubs = {
+            name: adapter
+            for name, adapter in self._adapters.items()
+            if isinstance(adapter, StubSystem)
+        }
         self._service_by_node = {
             node: name for name, nodes in self.services.items() for node in nodes
         }
 
-        has_tls_stub = any(isinstance(it, StubSystem) and it.tls for it in adapters.values())
+        has_tls_stub = any(
+            isinstance(adapter, StubSystem) and adapter.tls for adapter in adapters.values()
+        )
         self.placeholder_names = empty_placeholders(self.services, has_tls_stub=has_tls_stub).keys()
         self._setup_requests: dict[str, ServiceRequest] = {}
         errors: list[OptionError] = []
@@ -115,12 +121,16 @@ class ServiceGroup(MultiServiceSystem):
 
         self.roles = frozenset().union(*(adapter.roles for adapter in adapters.values()))
         host_services = tuple(
-            s for adapter in adapters.values() for s in adapter.node_settings.host_services
+            service
+            for adapter in adapters.values()
+            for service in adapter.node_settings.host_services
         )
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
         # The working directory and environment of each launched node.
         self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
-        self._programs = [it for it in self.services if isinstance(adapters[it], ProgramSystem)]
+        self._programs = [
+            name for name in self.services if isinstance(adapters[name], ProgramSystem)
+        ]
         self.assign_clients()
 
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
@@ -160,7 +170,11 @@ class ServiceGroup(MultiServiceSystem):
 
     def list_http_programs(self) -> list[str]:
         """Return the services that are programs and may accept HTTP requests."""
-        return [it for it in self._programs if RequestKind.HTTP in self._accepted_request_kinds(it)]
+        return [
+            name
+            for name in self._programs
+            if RequestKind.HTTP in self._accepted_request_kinds(name)
+        ]
 
     def changed_settings(self) -> Sequence[DatabaseSettings]:
         """Return the settings of each service that is a built-in database."""

@@ -272,13 +272,15 @@ class ProgramSystem(ExternalSystem):
             (("join",), options.join),
             (("post_start",), options.post_start),
         ]
-        for f, http in (client.http or {}).items() if client else ():
-            requests += pair_with_paths(("client", "http", f), http)
+        if client and client.http:
+            for f, http in client.http.items():
+                requests += pair_with_paths(("client", "http", f), http)
         node_references |= {
             (*path, "node"): request.node
             for path, request in requests
             if isinstance(request, HttpRequest)
         }
+
         for path, node in node_references.items():
             if node:
                 yield from check_node(path, node, self.nodes)
@@ -291,7 +293,9 @@ class ProgramSystem(ExternalSystem):
         shared = {*self._placeholders.service_placeholders, "members", "each_member"}
         per_node = [f"{{{name}}}" for name in set(self._placeholders.list_names(example)) - shared]
         for name, text in self._files.items():
-            if any(it in text for it in per_node) and not re.search(r"\{(node|number)\}", name):
+            if any(placeholder in text for placeholder in per_node) and not re.search(
+                r"\{(node|number)\}", name
+            ):
                 message = "the nodes share `cwd`, but this file differs; put {node} in its name"
                 yield OptionError(("files", name), message, OptionCode.CONFLICT)
 

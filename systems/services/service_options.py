@@ -94,13 +94,13 @@ class StubService(Options):
 
     @property
     def host_names(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(it.partition(":")[0].lower() for it in self.hosts))
+        return tuple(dict.fromkeys(host.partition(":")[0].lower() for host in self.hosts))
 
     @property
     def host_ports(self) -> tuple[int, ...]:
         """The standard ports and those in `hosts`, or none if the stub has no host name."""
         standard = SMTP_STUB_PORTS if self.stub == "smtp" else HTTP_STUB_PORTS
-        named = (int(it.partition(":")[2]) for it in self.hosts if ":" in it)
+        named = (int(host.partition(":")[2]) for host in self.hosts if ":" in host)
         return (*standard.values(), *named) if self.hosts else ()
 
     def find_errors(self) -> Iterator[OptionError]:

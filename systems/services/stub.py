@@ -283,7 +283,7 @@ def _check_placeholders(
                 known = ["unique", *parameters, *(f"{part}.NAME" for part in REQUEST_PARTS)]
                 message = (
                     f"unknown placeholder {{{name}}}; a response can use "
-                    f"{', '.join(f'{{{it}}}' for it in known)}"
+                    f"{', '.join(f'{{{known_name}}}' for known_name in known)}"
                 )
                 yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
 

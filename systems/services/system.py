@@ -82,13 +82,17 @@ class ServicesSystem(ServiceGroup):
             for name, spec in services.items()
             if isinstance(spec, ProgramService | OneshotRequest) and spec.oneshot
         }
+
         errors = list(_check_names(services, jobs))
         with collect_errors(errors):
             start_groups = find_start_order(services)
         with collect_errors(errors):
             adapters = _build_services(services, jobs)
         raise_errors(errors)
-        requests = {name: it for name, it in services.items() if isinstance(it, OneshotRequest)}
+
+        requests = {
+            name: spec for name, spec in services.items() if isinstance(spec, OneshotRequest)
+        }
         timeout = max(options.timeout, *map(_find_custom_timeout, services.values()))
         super().__init__(adapters, start_groups, jobs, requests, timeout)
 
@@ -107,7 +111,9 @@ def _find_custom_timeout(service: ServiceOptions) -> Nanos:
     """Return a service's `timeout`, or 0 if that is absent or the default."""
     options = service.database()[1] if isinstance(service, DatabaseService) else service
     timeout: Nanos = getattr(options, "timeout", 0)
-    is_default = any(it.name == "timeout" and it.default == timeout for it in fields(options))
+    is_default = any(
+        field.name == "timeout" and field.default == timeout for field in fields(options)
+    )
     return 0 if is_default else timeout
 
 
@@ -120,8 +126,11 @@ def _build_services(
         for name, service in services.items()
         if not isinstance(service, OneshotRequest) and name not in jobs
     }
-    has_tls_stub = any(isinstance(it, StubService) and it.tls for it in services.values())
+    has_tls_stub = any(
+        isinstance(service, StubService) and service.tls for service in services.values()
+    )
     placeholders = empty_placeholders(nodes, has_tls_stub=has_tls_stub)
+
     adapters: dict[str, ExternalSystem] = {}
     errors: list[OptionError] = []
     for name, service in services.items():

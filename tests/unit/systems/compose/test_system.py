@@ -126,7 +126,9 @@ def test_stub_takes_the_port_and_the_names_of_its_service() -> None:
 def test_most_specific_restart_policy_applies(options: dict[str, Any], restarted: set[str]) -> None:
     system = build(SHOP, **options)
     nodes = system.container_project.containers
-    assert {it for it in nodes if system.service_of(it).node_settings.restart_on_exit} == restarted
+    assert {
+        node for node in nodes if system.service_of(node).node_settings.restart_on_exit
+    } == restarted
 
 
 def test_plan_replaces_an_outside_server_with_a_service() -> None:
@@ -190,8 +192,8 @@ def test_variable_may_point_at_the_host_of_a_stub() -> None:
 @pytest.mark.parametrize(
     ("host", "code"),
     [
-        *((it, "conflict") for it in ("api", "taken.io", "fixed.io")),
-        *((it, "invalid-value") for it in ("https://a.io", "*.a.io", "10.0.0.1", "a.io:70000")),
+        *((host, "conflict") for host in ("api", "taken.io", "fixed.io")),
+        *((host, "invalid-value") for host in ("https://a.io", "*.a.io", "10.0.0.1", "a.io:70000")),
     ],
 )
 def test_unusable_host_of_a_stub_gives_one_error(host: str, code: str) -> None:

@@ -186,7 +186,7 @@ def exchange(data: bytes) -> tuple[bytes, list[StubCall], list[str]]:
         await server.open(
             listener,
             lambda connection: serve_http(
-                connection, lambda it: stub.respond(it)[1], rejected.append
+                connection, lambda request: stub.respond(request)[1], rejected.append
             ),
         )
         try:
