@@ -2,6 +2,7 @@
 
 An entry of a plan's `nemesis` list is `{fault: NAME, ...options}`. `REGISTRY[NAME]` takes the
 fault's options struct and returns a `FaultDefinition`, which `package.build_package` schedules.
+To add a fault, list its factory in `IMPORT_PATHS`. A run imports only the faults of its plan.
 """
 
 from __future__ import annotations
@@ -9,51 +10,37 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from weaklink.harness.base.plugins import LazyRegistry
 from weaklink.harness.contracts.nemesis import FAULT_ALIASES
-from weaklink.nemesis import (
-    backup_restore,
-    clock,
-    connection_reset,
-    disk,
-    exec_command,
-    file_corruption,
-    http_requests,
-    leadership,
-    membership,
-    network,
-    process,
-    replace_node,
-    rolling_restart,
-    steps,
-)
 from weaklink.nemesis.options import FaultDefinition
 
 if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a second copy.
     raise ModuleNotFoundError("nemesis is imported as weaklink.nemesis", name="nemesis")
 
-REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
-    "partition": network.partition_fault,
-    "packet": network.packet_fault,
-    "http": http_requests.http_fault,
-    "reset": connection_reset.reset_fault,
-    "step": steps.step_fault,
-    "kill": membership.kill_fault,
-    "pause": process.pause_fault,
-    "restart": rolling_restart.restart_fault,
-    "upgrade": rolling_restart.upgrade_fault,
-    "replace": replace_node.replace_fault,
-    "restore": backup_restore.restore_fault,
-    "exec": exec_command.exec_fault,
-    "membership": membership.membership_fault,
-    "transfer": leadership.transfer_fault,
-    "move-shards": membership.move_shards_fault,
-    "bump-clock": clock.bump_clock_fault,
-    "strobe-clock": clock.strobe_clock_fault,
-    "slow-disk": disk.slow_disk_fault,
-    "fill-disk": disk.fill_disk_fault,
-    "lose-unsynced": disk.lose_unsynced_fault,
-    "torn-write": disk.torn_write_fault,
-    "corrupt": disk.corrupt_fault,
-    "corrupt-file": file_corruption.corrupt_file_fault,
+IMPORT_PATHS = {
+    "partition": "weaklink.nemesis.network:partition_fault",
+    "packet": "weaklink.nemesis.network:packet_fault",
+    "http": "weaklink.nemesis.http_requests:http_fault",
+    "reset": "weaklink.nemesis.connection_reset:reset_fault",
+    "step": "weaklink.nemesis.steps:step_fault",
+    "kill": "weaklink.nemesis.membership:kill_fault",
+    "pause": "weaklink.nemesis.process:pause_fault",
+    "restart": "weaklink.nemesis.rolling_restart:restart_fault",
+    "upgrade": "weaklink.nemesis.rolling_restart:upgrade_fault",
+    "replace": "weaklink.nemesis.replace_node:replace_fault",
+    "restore": "weaklink.nemesis.backup_restore:restore_fault",
+    "exec": "weaklink.nemesis.exec_command:exec_fault",
+    "membership": "weaklink.nemesis.membership:membership_fault",
+    "transfer": "weaklink.nemesis.leadership:transfer_fault",
+    "move-shards": "weaklink.nemesis.membership:move_shards_fault",
+    "bump-clock": "weaklink.nemesis.clock:bump_clock_fault",
+    "strobe-clock": "weaklink.nemesis.clock:strobe_clock_fault",
+    "slow-disk": "weaklink.nemesis.disk:slow_disk_fault",
+    "fill-disk": "weaklink.nemesis.disk:fill_disk_fault",
+    "lose-unsynced": "weaklink.nemesis.disk:lose_unsynced_fault",
+    "torn-write": "weaklink.nemesis.disk:torn_write_fault",
+    "corrupt": "weaklink.nemesis.disk:corrupt_fault",
+    "corrupt-file": "weaklink.nemesis.file_corruption:corrupt_file_fault",
 }
-REGISTRY |= {alias: REGISTRY[name] for alias, name in FAULT_ALIASES.items()}
+IMPORT_PATHS |= {alias: IMPORT_PATHS[name] for alias, name in FAULT_ALIASES.items()}
+REGISTRY: LazyRegistry[Callable[[Any], FaultDefinition]] = LazyRegistry(IMPORT_PATHS)

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.run.disruptions import MIN_FAILURES
-from weaklink.checker.run.operation_remedies import suggest_remedy
 from weaklink.checker.run.recovery import (
     ALL_REQUESTS,
     UNKNOWN_PLACEMENT,
@@ -40,10 +39,10 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_duration, pars
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.request_faults import find_affected_requests
+from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.history.history import History
-from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
+from weaklink.harness.history.op import AFFECTED_REQUEST_F
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
 _MORE_REQUESTS_REMEDY = (
@@ -403,6 +402,10 @@ def _explain_hang(found: Disruption, watched: Nanos) -> Finding:
 
 
 def _describe_silence(history: History) -> str:
+    if not any(history.observations(AFFECTED_REQUEST_F)):
+        return ""
+    from weaklink.harness.contracts.request_faults import find_affected_requests
+
     affected = find_affected_requests(history.ops)
     if not (times := [it.time for it in affected if it.effect is StepEffect.SILENCE]):
         return ""
@@ -438,6 +441,8 @@ def _explain_outage_after_corruption(symptom: str, nodes: Sequence[str]) -> Find
 
 def _explain_rejection(found: Disruption, *, is_python: bool) -> Finding:
     """Return the finding that asks whether a lasting rejection is a normal answer."""
+    from weaklink.checker.run.operation_remedies import suggest_remedy
+
     return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
         _describe_change(found),
         remedy=suggest_remedy(

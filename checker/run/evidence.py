@@ -20,9 +20,12 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F
-from weaklink.harness.history.operation_report import INCOMPARABLE, get_operation_report
+from weaklink.harness.history.operation_report import (
+    ASSERTION_FAILED,
+    INCOMPARABLE,
+    get_operation_report,
+)
 from weaklink.harness.plan.schema import Thresholds
-from weaklink.harness.properties.python_declarations import ASSERTION_FAILED
 
 MAX_ERRORS_SHOWN = 3
 MAX_ERROR_DETAIL_CHARS = 60

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
@@ -21,9 +22,12 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, find_fault_kind, resolve_count
-from weaklink.harness.contracts.request_faults import BrokenConnection, find_open_broken_connections
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.request_faults import BrokenConnection
+
 
 INSTALLED = "installed"
 
@@ -119,7 +123,11 @@ class FaultsAppliedChecker:
         if problems and self._required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
-        kept = find_open_broken_connections(history.ops) if "step" in self._expected_kinds else ()
+        if "step" not in self._expected_kinds:
+            return CheckResult(Verdict.VALID, None, data)
+        from weaklink.harness.contracts.request_faults import find_open_broken_connections
+
+        kept = find_open_broken_connections(history.ops)
         return CheckResult(Verdict.VALID, None, data, gaps=tuple(map(_make_connection_gap, kept)))
 
 

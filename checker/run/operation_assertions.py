@@ -30,14 +30,15 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.history.operation_report import (
+    ASSERTION_FAILED,
     CAPTURE_FAILED,
     ERROR_REPLY,
     INCOMPARABLE,
     NO_ROWS,
     SUSPECTED_ERROR,
+    UNEXPLAINED_EXCEPTION,
     get_operation_report,
 )
-from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
 _MIN_QUIET_SHARE = 0.1  # Errors seem to have stopped after this share of the time that they lasted.
 _SUMMARIES = {

@@ -52,7 +52,7 @@ from weaklink.harness.client.served import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
-from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
+from weaklink.harness.history.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
 MIN_SAMPLE = 3  # The fewest requests that show how something usually behaves.
 FULL_SAMPLE = 60  # This sample misses an error rate of 10% in one of 500 runs.

@@ -18,8 +18,6 @@ from weaklink.harness.base.log import redact
 if TYPE_CHECKING:
     import httpx
 
-TRACE_F = "trace"  # The `f` of a smoke run's events whose value is a line of the trace.
-SMOKE_RESULT_F = "smoke-result"  # Its value is a property's name, verdict, message and remedy.
 # The value of a password field in a form or in JSON.
 _PASSWORD_VALUE = re.compile(r'(?i)(passw(?:or)?d\w*(?:=|": ?"))((?<==)[^&]*|(?:\\.|[^"])*)')
 _MAX_LINE_LENGTH = 10_000

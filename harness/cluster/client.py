@@ -34,12 +34,11 @@ from weaklink.harness.cluster.protocol import (
     SessionReply,
 )
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
-from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
-from weaklink.harness.contracts.request_faults import RENAMED_EFFECTS
-from weaklink.harness.contracts.steps import DISK, StepEffect, StepFault
+from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.contracts.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
 from weaklink.harness.contracts.stub_calls import StubCalls, SupportsStubCalls
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
@@ -48,7 +47,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import FaultInjector, InjectedFault, Side, describe_call
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
-from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 
 LOG_TAIL_LINES = 10  # Per node, in a failure summary.

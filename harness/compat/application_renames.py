@@ -1,6 +1,7 @@
 """The deprecated spellings of programs, services, custom operations and properties.
 
 Every path is anchored, so no rule reaches user data such as a JSON body or the environment.
+All plans are matched against these rules, so a rule imports the request language when it applies.
 """
 
 from __future__ import annotations
@@ -8,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.options import OptionError
-from weaklink.harness.client.op_templates import COUNT_FIELD
-from weaklink.harness.client.requests import HTTP_METHODS
 from weaklink.harness.compat.rename_rules import (
     RenamedKey,
     RenamedValue,
@@ -19,7 +18,6 @@ from weaklink.harness.compat.rename_rules import (
 )
 from weaklink.harness.plan.schema import OPERATIONS, PROGRAM
 from weaklink.harness.plan.yaml_source import PlanNode
-from weaklink.harness.properties.syntax import FIELD_REFERENCE, find_similar_keyword
 
 _PROGRAM_KEYS = {
     "ready": "healthcheck",
@@ -45,7 +43,7 @@ _OCCURRENCES = {
 _EMPTINESS = {"nothing": "empty", "something": "not_empty"}
 _BOUNDS = {"at least": "min", "at most": "max"}
 _PROPERTY_KINDS = frozenset({"always", "in the end", "eventually", "python"})
-_NOT_A_DATABASE = frozenset({"command", "once", "oneshot", "sql", "run", *HTTP_METHODS})
+_NOT_A_DATABASE = frozenset({"command", "once", "oneshot", "sql", "run"})
 _SERVICE_KEYS = ("nodes", "replicas", "depends_on", "logs")
 
 
@@ -71,7 +69,11 @@ def _hoist_service_keys(service: PlanNode) -> str | None:
     This upgrades the old form `postgres: {nodes: 3}` in place. Return a deprecation warning, or
     None if nothing was moved.
     """
-    if not isinstance(service.value, dict) or service.value.keys() & _NOT_A_DATABASE:
+    from weaklink.harness.client.requests import HTTP_METHODS
+
+    if not isinstance(service.value, dict):
+        return None
+    if any(key in _NOT_A_DATABASE or key in HTTP_METHODS for key in service.value):
         return None
     moved = []
     for name, options in list(service.value.items()):
@@ -137,6 +139,8 @@ def _quote_literal(finds: PlanNode) -> str | None:
 
     Returns a deprecation warning, or None if the value is unchanged.
     """
+    from weaklink.harness.properties.syntax import find_similar_keyword
+
     is_mapping = isinstance(finds.value, dict)
     is_range = is_mapping and finds.value and finds.value.keys() <= _BOUNDS.keys()
     if is_range or not (is_mapping or find_similar_keyword(finds.value)):
@@ -151,6 +155,9 @@ def _expect_each(query: PlanNode) -> str | None:
     The query is left unchanged if its request also contains a placeholder such as `{order.id}`.
     Returns a deprecation warning, or None if nothing was changed.
     """
+    from weaklink.harness.client.op_templates import COUNT_FIELD
+    from weaklink.harness.properties.syntax import FIELD_REFERENCE
+
     expect = query.child("expect")
     if expect is None or not isinstance(expect.value, str):
         return None

@@ -14,7 +14,7 @@ from weaklink.harness.compat.rename_rules import (
     RenameScope,
     RewriteRule,
 )
-from weaklink.harness.contracts.request_faults import RENAMED_EFFECTS
+from weaklink.harness.contracts.steps import RENAMED_EFFECTS
 from weaklink.harness.plan.schema import SERVICES
 from weaklink.harness.plan.yaml_source import PlanNode
 

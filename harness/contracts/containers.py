@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, auto
-from typing import Any, Protocol, TypeAlias, runtime_checkable
+from typing import Any, TypeAlias
 
 from msgspec import Struct
 
@@ -161,13 +161,6 @@ class ObservedService(Struct, frozen=True, kw_only=True):
     protocol: str = ""
     login: Mapping[str, Any] | None = {}
     http_ports: Mapping[int, str] = {}
-
-
-@runtime_checkable
-class SupportsContainers(Protocol):
-    """An external system whose nodes and jobs run in containers."""
-
-    container_project: ContainerProject
 
 
 def parse_health_check(test: list[str] | None) -> tuple[str, ...] | None:

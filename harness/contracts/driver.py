@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
-from typing import Annotated, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -15,7 +15,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
@@ -27,6 +26,9 @@ from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.application import ApplicationPort
 
 
 class InvokeCommand(Struct, frozen=True, gc=False):

@@ -9,24 +9,16 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.steps import StepEffect, StepEvent, StepReached
+from weaklink.harness.contracts.steps import RENAMED_EFFECTS, StepEffect, StepEvent, StepReached
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import WATCH, Op, observation
+from weaklink.harness.history.op import AFFECTED_REQUEST_F, WATCH, Op, observation
 
-AFFECTED_REQUEST_F = "http-fault"
 BROKEN_CONNECTION_F = "broken-connection"
 # Marks an injected response to a client. Responses to nodes lack it, because a node could pass it
 # on to a client after the operation has had an effect.
 INJECTED_RESPONSE_HEADER = "weaklink-injected"
 # Marks a client's request that its operation declares as retried, so that a sweep repeats it.
 REPEATABLE_REQUEST_HEADER = "weaklink-repeatable"
-# The former names of effects, which saved histories and old plans contain.
-RENAMED_EFFECTS = {
-    "status": "error",
-    "status-503": "error",
-    "delay": "delay-reply",
-    "lose-response": "lose-reply",
-}
 
 
 class AffectedRequest(Struct, frozen=True, omit_defaults=True):

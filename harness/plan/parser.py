@@ -27,7 +27,6 @@ from weaklink.harness.compat.application_renames import is_movable_service_key
 from weaklink.harness.compat.plan_renames import RENAMES
 from weaklink.harness.compat.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.contracts.system import is_import_path, is_user_class
-from weaklink.harness.plan import command_workload
 from weaklink.harness.plan.schema import (
     COMMAND,
     COMPOSE,
@@ -161,7 +160,11 @@ def parse_plan(
     system = tree.child("system")
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
         _include_system(tree, (path or Path()).parent / system.value, environ, issues)
-    replaced = command_workload.replace_workload(tree, command) if command else None
+    replaced = None
+    if command:
+        from weaklink.harness.plan import command_workload
+
+        replaced = command_workload.replace_workload(tree, command)
     tree.record_paths()
     renamer = PlanRenamer(RENAMES, tree, issues)
     early, late = _split_overrides([_as_override(change) for change in overrides])

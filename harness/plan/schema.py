@@ -548,6 +548,11 @@ class Plan(PlanDocument):
         return self.has_command or self.has_custom_operations
 
     @property
+    def defines_operations_or_properties(self) -> bool:
+        """Whether the plan has operations or properties that the user wrote, in YAML or Python."""
+        return bool(self.properties) or OPERATIONS in self.workload.options or self.has_user_class
+
+    @property
     def python_properties(self) -> dict[int, str]:
         """The "module:function" of each entry of `properties` that has one, by its index."""
         references = (str(entry.get("python")) for entry in self.properties)

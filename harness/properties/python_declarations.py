@@ -17,10 +17,6 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import DECLARATIONS_F, Op, observation
 from weaklink.harness.properties.syntax import PythonProperty
 
-ASSERTION_FAILED = "assertion-failed"  # The error code of an operation whose `assert` failed.
-# The error code of an operation that raised an exception although none of its requests failed.
-UNEXPLAINED_EXCEPTION = "unexplained-exception"
-
 
 class PythonOperation(Struct, frozen=True):
     """An operation of a `User` class. See `weaklink.operation` for the attributes.
@@ -67,10 +63,9 @@ class PythonDeclarations(Struct, frozen=True):
     def __bool__(self) -> bool:
         return bool(self.operations or self.properties)
 
-
-def encode_declarations(declarations: PythonDeclarations) -> Op:
-    """Return the history event that records the declarations."""
-    return observation(DECLARATIONS_F, to_builtins(declarations))
+    def to_op(self) -> Op:
+        """Return the history event that records the declarations."""
+        return observation(DECLARATIONS_F, to_builtins(self))
 
 
 def find_declarations(history: History) -> PythonDeclarations:

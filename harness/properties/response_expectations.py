@@ -32,11 +32,10 @@ from weaklink.harness.client.request_rendering import (
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.history.op import FAIL, INFO, OK
-from weaklink.harness.history.operation_report import INCOMPARABLE, NO_ROWS
+from weaklink.harness.history.operation_report import ASSERTION_FAILED, INCOMPARABLE, NO_ROWS
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus, ambiguous_result
 from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.harness.properties.expectations import assess_response
-from weaklink.harness.properties.python_declarations import ASSERTION_FAILED
 from weaklink.harness.properties.syntax import (
     Emptiness,
     Expectation,

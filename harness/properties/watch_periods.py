@@ -15,12 +15,10 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.requests import StubQuery
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.syntax import LIVE_SETTLE, Property, PropertyKind, QueryProperty
 
-SIMULATED_MAX_DELAY = 600 * SECOND
-# A delay that has doubled throughout a fault of 35 s ends within this time after it.
-LIVE_LASTING_FAULT_WATCH = 60 * SECOND
 SIMULATED_SETTLE = 30 * SECOND
 SIMULATED_SETTLE_AFTER_FAULTS = 120 * SECOND
 _SURPLUS_CODES = (

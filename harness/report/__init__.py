@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
-    from weaklink.harness.report.item_sequence import ItemSequence
+    from weaklink.harness.report.sequence_format import ItemSequence
     from weaklink.harness.store.job_status import JobStatus
     from weaklink.harness.store.replay_result import ReplayResult
     from weaklink.harness.store.run_result import CheckOutcome

@@ -48,11 +48,10 @@ from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
-from weaklink.harness.report.case_view import describe_case, find_only_case
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.html.environment import create_jinja_env
-from weaklink.harness.report.item_sequence import ItemSequence, drop_startup_lines
+from weaklink.harness.report.log_groups import drop_startup_lines
 from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
 from weaklink.harness.report.plots.swimlanes import (
     find_related_observations,
@@ -60,6 +59,7 @@ from weaklink.harness.report.plots.swimlanes import (
     select_counterexample_ops,
 )
 from weaklink.harness.report.proof_text import format_op_label
+from weaklink.harness.report.sequence_format import ItemSequence
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
     describe_seeded_bugs,
@@ -300,9 +300,16 @@ def write_failure_report(
         replay=replay,
         sequence=sequence,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
-        sweep_case=describe_case(case) if (case := find_only_case(plan, history)) else "",
+        sweep_case=_describe_sweep_case(plan, history) if plan.sweep_session else "",
     )
     return _save_report(run_dir, report)
+
+
+def _describe_sweep_case(plan: Plan, history: History) -> str:
+    from weaklink.harness.report.case_view import describe_case, find_only_case
+
+    case = find_only_case(plan, history)
+    return describe_case(case) if case else ""
 
 
 def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.properties.values import equality_key
+from weaklink.harness.report.log_groups import UUID
 
 MIN_DISTINCTIVE_DIGITS = 6
 MAX_MENTIONS_PER_ID = 5  # A position whose values repeat more often on average holds no IDs.
-UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 _MONTH = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)"
 # Each alternative before the last consumes digits that are not an ID.
 _NUMBER = re.compile(
@@ -33,7 +33,6 @@ _NUMBER = re.compile(
     """,
     re.VERBOSE,
 )
-_VARIABLE_TEXT = re.compile(rf"{UUID.pattern}|[^\W_]*\d[^\W_]*")
 
 
 class Record(NamedTuple):
@@ -77,11 +76,6 @@ def flatten_fields(value: Any, path: str = "") -> dict[str, str]:
         }
     is_scalar = value not in (None, "") and not isinstance(value, bool)
     return {path: str(equality_key(value))} if is_scalar else {}
-
-
-def to_template(line: str) -> str:
-    """Return a log line without the words that contain digits, which vary between lines."""
-    return _VARIABLE_TEXT.sub("#", line)
 
 
 def is_small_number(value: str) -> bool:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from enum import StrEnum
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import (
@@ -16,7 +15,7 @@ from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_fault_intervals,
 )
-from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import CLIENTS
@@ -36,15 +35,15 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.properties.operations import get_fields
 from weaklink.harness.properties.syntax import FIELD_REFERENCE
 from weaklink.harness.report.id_matching import (
-    UUID,
     IdField,
     Record,
     find_containing,
     find_mentions,
     flatten_fields,
     is_small_number,
-    to_template,
 )
+from weaklink.harness.report.log_groups import UUID, drop_startup_lines, get_log_group, to_template
+from weaklink.harness.report.sequence_format import ItemSequence, SequenceStep, SequenceStepKind
 from weaklink.harness.store.node_logs import LogLine
 
 MAX_MESSAGES = 16
@@ -55,41 +54,6 @@ MAX_ALIAS_MENTIONS = 12  # A generated value that occurs more often belongs to n
 MIN_DISTINCT_FRACTION = 0.75  # Of the values of a field that identifies its operations.
 _GENERATED_ID = re.compile(r"(?=.*\d)(?!\d{4}-\d\d-)[\w-]{6,}")
 _LEADING_TIMESTAMP = re.compile(r"^(\[?)\d{4}-\d\d-\d\d[T ][\d:.,]+(?:Z|[+-][\d:]+)?[: ]*(\] ?)?")
-
-
-class SequenceStepKind(StrEnum):
-    """What a step of an item's sequence shows."""
-
-    INVOCATION = "invocation"
-    COMPLETION = "completion"
-    STUB_CALL = "stub-call"
-    LOG = "log"
-    FAULT = "fault"
-    HEAL = "heal"
-    VIOLATION = "violation"
-
-
-class SequenceStep(Struct, frozen=True):
-    """One event in the life of an item. The reference documentation describes the fields."""
-
-    time: Nanos
-    kind: SequenceStepKind
-    nodes: tuple[str, ...]
-    text: str
-    response: str = ""
-
-
-class ItemSequence(Struct, frozen=True):
-    """What happened to one item, such as "order 7". `omitted` counts the steps that did not fit."""
-
-    item: str
-    steps: tuple[SequenceStep, ...]
-    omitted: int = 0
-
-    @property
-    def has_logs(self) -> bool:
-        """Whether any log line mentions the item."""
-        return any(step.kind is SequenceStepKind.LOG for step in self.steps)
 
 
 class _Item(NamedTuple):
@@ -162,16 +126,6 @@ def follow_step_fault(result: CheckResult, history: History) -> ItemSequence | N
     return _build_sequence("the operations around the fault", events, result, history)
 
 
-def drop_startup_lines(logs: Sequence[LogLine]) -> list[LogLine]:
-    """Remove the lines that nodes logged before the workload, and their repeats after restarts."""
-    banners = {_log_group(line) for line in logs if not line.time}
-    return [line for line in logs if line.time and _log_group(line) not in banners]
-
-
-def _log_group(line: LogLine) -> tuple[str, str]:
-    return line.node.rstrip("0123456789"), to_template(line.text)
-
-
 def _stub_node(call: StubCall) -> str:
     return f"{call.service}1"
 
@@ -215,7 +169,7 @@ def _to_record(event: Call | StubCall | LogLine) -> Record:
     if isinstance(event, Call):
         return Record(event.invoke.f, event.invoke.time, flatten_fields(get_fields(event)))
     if isinstance(event, LogLine):
-        return Record(_log_group(event), event.time, {"": event.text})
+        return Record(get_log_group(event), event.time, {"": event.text})
     body = event.text if event.json is None and event.form is None else event.json or event.form
     parts = {"path": event.path, "query": event.query, "body": body, "key": event.idempotency_key}
     group = event.service, event.method, event.route or to_template(event.path)

@@ -21,7 +21,6 @@ from weaklink.checker.base.budget import (
     default_budget,
     run_within_limits,
 )
-from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.fault_overlaps import find_overlapping_faults
 from weaklink.harness.analysis.state_coverage import find_coverage_points
@@ -55,18 +54,14 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import get_declared_name
-from weaklink.harness.contracts.scenarios import ScenarioRecording, find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
-from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.contracts.system import StateMachineSystem
-from weaklink.harness.contracts.traffic import find_undecoded_traffic
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan, list_package_names
-from weaklink.harness.properties.python_declarations import encode_declarations
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.warnings import (
     warn_delayed_faults,
@@ -346,8 +341,8 @@ def _run_and_record(
     recorder = OpRecorder(run_dir, test.online_checker, secrets if may_have_secrets else None)
     log = run_dir.log if run_dir else None
     interpreter = Interpreter(test.generator, plan.concurrency, recorder, log=log)
-    if test.python:
-        interpreter.on_observation(encode_declarations(test.python), 0)
+    if test.declarations:
+        interpreter.on_observation(test.declarations, 0)
     try:
         with ExitStack() as stack:
             stack.enter_context(redacting(secrets.redact))
@@ -398,11 +393,7 @@ def _drive_test(
     nodes' files go to a temporary directory. `ops` is the history, which grows as `interpreter`
     records events.
     """
-    is_external = isinstance(test.driver_config.system, ExternalSystem)
-    has_workload = is_external and not test.driver_config.session
-    evidence = test.checkers.get(EVIDENCE_CHECK)
-    required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
-    health_check = OperationHealthCheck(required) if has_workload else None
+    health_check = _create_health_check(test)
     path = run_dir.path if run_dir else None
     with ExitStack() as stack:
         if path is None and (test.capabilities.runs_processes or _has_forbidden_patterns(test)):
@@ -436,6 +427,18 @@ def _drive_test(
                 ]
             for op in events:
                 interpreter.on_observation(op, 0)
+
+
+def _create_health_check(test: build.RunnableTest) -> OperationHealthCheck | None:
+    """Return the monitor that aborts a run if the operations on an external system all fail."""
+    config = test.driver_config
+    if not isinstance(config.system, ExternalSystem) or config.session:
+        return None
+    from weaklink.checker.run.evidence import EvidenceChecker
+
+    evidence = test.checkers.get(EVIDENCE_CHECK)
+    required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
+    return OperationHealthCheck(required)
 
 
 def _has_forbidden_patterns(test: build.RunnableTest) -> bool:
@@ -502,10 +505,11 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
 
 
 def _has_failed_command(plan: Plan, outcome: RunResult) -> bool:
-    return plan.has_command and any(
-        isinstance(record, ScenarioRecording) and record.failures
-        for record in outcome.scenario_records
-    )
+    if not plan.has_command:
+        return False
+    from weaklink.harness.runner.applications.observations import has_failed_script
+
+    return has_failed_script(outcome)
 
 
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
@@ -589,6 +593,10 @@ def _build_run_result(
     verdicts = _summarize_verdicts(run, check_results, started, start)
     plan = run.plan
     history = run.history
+    if plan.tracks_steps or plan.sweep_session:
+        from weaklink.harness.runner.applications.observations import add_observations
+
+        verdicts = add_observations(verdicts, plan, history)
     outcomes = mark_accepted_checks(plan, verdicts.results, options.accepted_failures)
     system = run.test.driver_config.system
     node_kinds = get_system_traits(plan.system.name).node_kinds
@@ -612,9 +620,6 @@ def _build_run_result(
         stop_reason=run.alarm.description if run.alarm else run.driver_result.stop_reason,
         fault_overlaps=find_overlapping_faults(find_fault_intervals(history), fault_names),
         state_coverage=find_coverage_points(history),
-        steps=find_step_events(history.ops) if plan.tracks_steps else (),
-        traffic=find_undecoded_traffic(history.ops if plan.tracks_steps else ()),
-        scenario_records=find_scenario_records(history.ops) if plan.sweep_session else (),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=collect_evidence(plan, history, outcomes, node_kinds),
         changed_settings=(
@@ -780,8 +785,8 @@ def _prepare_replay(run: _FinishedRun) -> Iterator[tuple[DriverConfig, Interpret
     recorder = OpRecorder(None, test.online_checker, run.secrets or None)
     try:
         interpreter = Interpreter(test.generator, run.plan.concurrency, recorder)
-        if test.python:
-            interpreter.on_observation(encode_declarations(test.python), 0)
+        if test.declarations:
+            interpreter.on_observation(test.declarations, 0)
         with redacting(run.secrets.redact):
             yield test.driver_config, interpreter, recorder.ops
     finally:

@@ -9,8 +9,9 @@ from weaklink.harness.client.command_options import INTERACTIVE_COMMAND, Command
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
-from weaklink.harness.contracts.containers import COMMAND_CONTAINER, SupportsContainers
+from weaklink.harness.contracts.containers import COMMAND_CONTAINER
 from weaklink.harness.contracts.driver import DriverConfig, select_options
+from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster

@@ -12,8 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.containers import SupportsContainers
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.contracts.external_system import NodeAddresses, SupportsContainers
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.network.connections import LOOPBACK

@@ -23,7 +23,7 @@ import msgspec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.command_options import CommandOptions
-from weaklink.harness.contracts.containers import SupportsContainers
+from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.plan.schema import COMMAND
 from weaklink.harness.scenario.gate import RequestGate

@@ -7,12 +7,10 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.syntax import Property
-from weaklink.harness.properties.watch_periods import (
-    SIMULATED_MAX_DELAY,
-    SIMULATED_SETTLE_AFTER_FAULTS,
-)
+from weaklink.harness.properties.watch_periods import SIMULATED_SETTLE_AFTER_FAULTS
 
 QUIET_TIME = 150 * MS  # The least time for which a faulted request's effects must stay the same.
 REPLY_TIMEOUT = 60 * SECOND  # For a request without a fault.

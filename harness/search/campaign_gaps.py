@@ -13,9 +13,9 @@ from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import OK
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.applications.checkers import list_declared_operations
 from weaklink.harness.runner.building.build import build_plan
-from weaklink.harness.runner.building.checkers import list_declared_operations
-from weaklink.harness.runner.building.validation import fault_kind
+from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.store.run_result import RunResult
 
 MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.

@@ -18,8 +18,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
-from weaklink.harness.contracts.containers import SupportsContainers
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.scenarios import CaseKind, RequestId
 from weaklink.harness.contracts.steps import (

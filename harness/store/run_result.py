@@ -27,10 +27,8 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode, list_remedies
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.scenarios import ScenarioRecord
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.steps import StepEvent
-from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
@@ -40,7 +38,12 @@ from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
+    from weaklink.harness.contracts.scenarios import ScenarioRecord
+    from weaklink.harness.contracts.traffic import UndecodedTraffic
     from weaklink.harness.plan.schema import Plan
+else:  # msgspec resolves all annotations of a RunResult, but fields of these types are never saved.
+    ScenarioRecord = Any
+    UndecodedTraffic = Any
 
 # Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
@@ -134,7 +137,7 @@ class RunResult(Struct, frozen=True):
         fault_overlaps: The pairs of kinds of fault that were active at the same time.
         state_coverage: The combinations of cluster state and fault that the run reached.
         steps: The steps that the history records, if the plan tracks them.
-        traffic: The traffic that was not decoded into steps, if the plan only records them.
+        traffic: The traffic that was not decoded into steps, or None if the plan tracks no steps.
         scenario_records: What the run observed for a sweep.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
@@ -168,7 +171,7 @@ class RunResult(Struct, frozen=True):
     changed_settings: tuple[DatabaseSettings, ...] = ()
     steps: tuple[StepEvent, ...] = ()
     remedy: str = ""
-    traffic: UndecodedTraffic = UndecodedTraffic()
+    traffic: UndecodedTraffic | None = None
     scenario_records: tuple[ScenarioRecord, ...] = ()
     accepted_reason: str = ""
 

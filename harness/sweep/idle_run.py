@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.runner.executors.subprocess_run import run_timeout
@@ -50,4 +51,4 @@ def _run_without_queries(plan: Plan) -> ObservedActivity:
         result = run_plan(plan, RunOptions(retention=Retention.NONE, hook=_QueryRemover()))
     except WeaklinkError:  # Nothing then counts as housekeeping, so every gap remains.
         return ObservedActivity()
-    return ObservedActivity(result.steps, result.traffic)
+    return ObservedActivity(result.steps, result.traffic or UndecodedTraffic())

@@ -13,6 +13,7 @@ from weaklink.harness.contracts.scenarios import (
     ServiceCoverage,
     SweepFinding,
 )
+from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.plan.schema import COMPOSE, Plan
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.search.acceptance import AcceptedFindings
@@ -139,7 +140,7 @@ class SweepReporter:
             )
         return SweepCoverage(
             recording=ObservedActivity(
-                self._baseline.recorded.steps, self._baseline.recorded.traffic
+                self._baseline.recorded.steps, self._baseline.recorded.traffic or UndecodedTraffic()
             ),
             recording_gaps=self._baseline.recorded.gaps,
             idle=self.idle,

@@ -193,7 +193,8 @@ class _SweepSource(CaseSource[SweepResult]):
         yield from self._generate_case_batches(cases)
         if gaps.needs_idle_run(self._reporter.get_coverage()) and not self.is_stopped:
             yield SearchNotice("running without clients, to recognize housekeeping")
-            duration = self._baseline.recorded.traffic.duration
+            traffic = self._baseline.recorded.traffic
+            duration = traffic.duration if traffic else 0
             self._reporter.idle = observe_idle_run(
                 self._baseline.runs.plan, duration, self._executor
             )

@@ -51,7 +51,7 @@ def run_session(directory: Path, body: SessionBody, **keys: Any) -> tuple[Any, l
     system = {"services": {"api": {"command": GATE_APP}}, "timeout": "100ms"}
     path.write_text(json.dumps({"system": system, "concurrency": 1, **keys}))
     built = build.build_plan(build.load_plan(path))
-    hook = SessionHook(built.plan, built.python, body)
+    hook = SessionHook(built.plan, built.python or PythonDeclarations(), body)
     run_plan(built, RunOptions(results_dir=directory / "results", hook=hook))
     history = (directory / "results/latest/history.jsonl").read_bytes()
     return json.loads(hook.effect), msgspec.json.Decoder(Op).decode_lines(history)

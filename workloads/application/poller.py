@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.base.request_trace import SMOKE_RESULT_F
 from weaklink.harness.contracts.application import RunClock
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import (
@@ -20,7 +19,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, observation
+from weaklink.harness.history.op import SMOKE_RESULT_F, Op, observation
 from weaklink.harness.properties.absence import make_control_fields, needs_control
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import (

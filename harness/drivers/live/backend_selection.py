@@ -1,4 +1,4 @@
-"""Select the hosts, their addressing and the network fabric of a live run."""
+"""Select the hosts and the network fabric of a live run."""
 
 from __future__ import annotations
 
@@ -7,23 +7,17 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
 from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, FillDisk
 from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
-from weaklink.harness.drivers.live.hosts.local_network import LocalNetwork
-from weaklink.harness.drivers.live.hosts.namespace_network import NamespaceNetwork
 from weaklink.harness.drivers.live.hosts.namespaces import (
     NamespaceHosts,
     loopback_nat_unavailable_reason,
 )
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
-from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedFabric, SimulatedNetwork
-from weaklink.harness.drivers.live.hosts.ssh_network import SshNetwork
 from weaklink.harness.drivers.live.network.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
@@ -32,7 +26,6 @@ from weaklink.harness.drivers.live.network.nftables_fabric import (
     probe_shaping_support,
 )
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
-from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 
 
@@ -76,23 +69,6 @@ def select_hosts(
     return SshHosts(requested, names, directory, reaper, config.spec.name, options, failed)
 
 
-def select_network_class(hosts: HostGroup) -> type[ExternalNetwork]:
-    """Return the class that assigns addresses to external programs on these hosts."""
-    match hosts.kind:
-        case "local":
-            return LocalNetwork
-        case "namespaces":
-            return NamespaceNetwork
-        case "simulated":
-            return SimulatedNetwork
-        case "containers":
-            from weaklink.harness.drivers.live.containers.network import ContainerNetwork
-
-            return ContainerNetwork
-        case _:
-            return SshNetwork
-
-
 def replicas_share_addresses(system: System) -> bool:
     """Return whether the replicas of some service must agree on each other's addresses."""
     return isinstance(system, ExternalSystem) and any(
@@ -122,6 +98,8 @@ async def select_fabric(
         InfrastructureError: If the hosts cannot inject the link faults that the plan needs.
     """
     if hosts.kind == SimulatedHosts.kind:
+        from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedFabric
+
         return SimulatedFabric()
     names = all_node_ids(config.system)
     is_external = isinstance(config.system, ExternalSystem)
@@ -132,7 +110,7 @@ async def select_fabric(
     # Containers intercept requests in dedicated relays, which work with any fabric.
     needs_relays = config.intercepts_requests and hosts.kind != "containers"
     if can_relay and (hosts.kind == "local" or needs_relays):
-        return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
+        return _create_relay_fabric(config, hosts)
     if backend == NetworkBackend.AUTO:
         backend = (
             NetworkBackend.PROXY
@@ -152,7 +130,7 @@ async def select_fabric(
         keeps_nft = config.has_unplanned_faults and replicas_share_addresses(config.system)
         # Relays are the last resort for delays, because programs can bypass them.
         if can_relay and shaping.no_nfqueue_reason and hosts.kind == "namespaces" and not keeps_nft:
-            return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
+            return _create_relay_fabric(config, hosts)
         # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
         can_use_proxy = not is_external and options.network_backend == NetworkBackend.AUTO
         needs_all_effects = not config.has_unplanned_faults and (
@@ -174,3 +152,9 @@ async def select_fabric(
                 code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
             )
     return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed)
+
+
+def _create_relay_fabric(config: DriverConfig, hosts: HostGroup) -> NetworkFabric:
+    from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
+
+    return TcpRelayFabric(str(config.seed), hosts.controller_host.address)

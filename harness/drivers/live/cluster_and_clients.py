@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
+from typing import TYPE_CHECKING, cast
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.request_trace import collect_trace
-from weaklink.harness.contracts.application import PollerPort
-from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
+    SupportsContainers,
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -33,8 +32,6 @@ from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
 from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster import LiveCluster
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.drivers.live.network.relay_interception import RelayInterception
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
@@ -46,6 +43,10 @@ from weaklink.harness.injection.actions import (
     skip_reason,
 )
 
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.application import PollerPort
+    from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+
 
 def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions) -> LiveCluster:
     """Create the kind of cluster that runs the plan's system, without starting it."""
@@ -55,6 +56,8 @@ def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions)
 
             return ContainerCluster(config, directory, options)
         case ExternalSystem():
+            from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+
             return ExternalCluster(config, directory, options)
         case StdioSystem():
             return StdioCluster(config, directory, options)
@@ -86,6 +89,9 @@ class LiveEnvironment:
         self.options.check_port_range(len(all_node_ids(config.system)))
         self.clock = ControllerClock()
         self.cluster = _create_cluster(config, directory, self.options)
+        self._external_cluster: ExternalCluster | None = None
+        if isinstance(config.system, ExternalSystem):
+            self._external_cluster = cast("ExternalCluster", self.cluster)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
         self.property_poller: PollerPort | None = None
         self._is_smoke = config.is_smoke
@@ -104,22 +110,8 @@ class LiveEnvironment:
             if self.cluster.failed.done():  # Report the root cause instead.
                 self.cluster.failed.result()
             raise
-        if isinstance(self.cluster, ExternalCluster):
-            provider = self._application.clients if self._application else self.cluster.system
-            with collect_trace(self.trace) if self._is_smoke else nullcontext():
-                await self.clients.connect_external(provider, self.cluster.network.routes[CLIENTS])
-            self.cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
-            if self._application and self._properties:
-                self.property_poller = self._application.create_poller(
-                    self._properties,
-                    self.cluster.network.direct_addresses,
-                    self.clock,
-                    self._on_observation,
-                    self.cluster.stubs.calls,
-                )
-                network = self.cluster.network
-                if self._records_steps and isinstance(network.interception, RelayInterception):
-                    network.interception.ignore_queries(self.property_poller.is_query_running)
+        if self._external_cluster:
+            await self._connect_external(self._external_cluster)
         elif isinstance(self.cluster, StdioCluster):
             self.clients.connect_stdio(self.cluster)
         else:
@@ -129,6 +121,32 @@ class LiveEnvironment:
                 self.cluster.secret,
                 self.cluster.open_client_capture(),
             )
+
+    async def _connect_external(self, cluster: ExternalCluster) -> None:
+        """Connect the clients to external programs, and create the poller of any properties."""
+        from weaklink.harness.drivers.live.network.relay_interception import RelayInterception
+
+        provider = self._application.clients if self._application else cluster.system
+        with self.trace_requests() if self._is_smoke else nullcontext():
+            await self.clients.connect_external(provider, cluster.network.routes[CLIENTS])
+        cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
+        if self._application and self._properties:
+            self.property_poller = self._application.create_poller(
+                self._properties,
+                cluster.network.direct_addresses,
+                self.clock,
+                self._on_observation,
+                cluster.stubs.calls,
+            )
+            network = cluster.network
+            if self._records_steps and isinstance(network.interception, RelayInterception):
+                network.interception.ignore_queries(self.property_poller.is_query_running)
+
+    def trace_requests(self) -> AbstractContextManager[None]:
+        """Return a context in which the clients describe their requests in `trace`."""
+        from weaklink.harness.base.request_trace import collect_trace
+
+        return collect_trace(self.trace)
 
     async def query_baselines(self) -> None:
         """Run the properties' queries once before the workload, to get starting values.
@@ -144,8 +162,8 @@ class LiveEnvironment:
     def start_clock(self, origin: Nanos) -> None:
         """Start the run's clock at the monotonic time `origin`, and record the calls to stubs."""
         self.clock.start(origin)
-        if isinstance(self.cluster, ExternalCluster):
-            self.cluster.stubs.start_recording(self._on_observation, self.clock.now)
+        if self._external_cluster:
+            self._external_cluster.stubs.start_recording(self._on_observation, self.clock.now)
 
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""
@@ -198,8 +216,8 @@ class LiveEnvironment:
 
     async def finish_start(self, action: StartNode) -> None:
         """Wait for a program whose start returned with `is_starting`."""
-        assert isinstance(self.cluster, ExternalCluster)
-        await self.cluster.finish_start(action)
+        assert self._external_cluster
+        await self._external_cluster.finish_start(action)
 
     async def _apply_action(self, action: Action) -> ActionResult:
         """Apply a nemesis action. If it starts a node, also wait for the clients to reconnect."""

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.request_trace import TRACE_F, collect_trace
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
     DriverCommand,
@@ -44,7 +43,7 @@ from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
-from weaklink.harness.history.op import Op, observation
+from weaklink.harness.history.op import TRACE_F, Op, observation
 from weaklink.harness.injection.chain_guard import make_data_guard
 from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
 
@@ -198,7 +197,7 @@ class _LiveRun:
         if self._config.session:
             await self._run_until_stop()
         elif self._config.is_smoke:
-            with collect_trace(self._environment.trace):
+            with self._environment.trace_requests():
                 await self._run_until_stop()
                 if poller:
                     await poller.evaluate_each_once()

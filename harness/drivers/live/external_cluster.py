@@ -77,7 +77,7 @@ from weaklink.harness.contracts.stub_calls import CA_FILE, RunCertificate, Suppo
 from weaklink.harness.contracts.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
-from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
+from weaklink.harness.drivers.live.backend_selection import select_fabric
 from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.checkpoint_state import ControllerState
 from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspace
@@ -100,6 +100,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
 from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
+from weaklink.harness.drivers.live.network_selection import select_network_class
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
     check_client_libraries,

@@ -87,7 +87,11 @@ PRELOADED_PACKAGES = (
     "weaklink.checker.run.node_reports",
     "weaklink.systems.services.system",
     "weaklink.workloads.application.assembly",
+    "weaklink.harness.drivers.live.external_cluster",
+    "weaklink.harness.runner.applications.properties",
+    "weaklink.harness.runner.applications.python_code",
     "weaklink.harness.runner.building.driver_options",
+    "weaklink.harness.runner.building.external_validation",
 )
 
 

@@ -11,9 +11,9 @@ from msgspec import Meta
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos, parse_timestamp
 from weaklink.harness.base.options import Duration, Options, ScalarType
 from weaklink.harness.contracts.driver import ClockDrift
-from weaklink.harness.drivers.process_sim.scheduler import MAX_DEPTH
 
 DEFAULT_START_TIME = 1_800_000_000 * SECOND  # 2027-01-15 08:00 UTC
+MAX_DEPTH = 3  # The scheduler's `DELAY_BY_LEVEL` has one delay for each level.
 
 
 def _format_timestamp(nanos: Nanos) -> str:

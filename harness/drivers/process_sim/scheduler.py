@@ -25,11 +25,11 @@ from collections.abc import Callable, Hashable, Mapping
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.drivers.process_sim.options import MAX_DEPTH
 
 ROUND_DURATION = 250 * MS
 # The delay before each step: of the initial low-priority actor, and after each change point.
 DELAY_BY_LEVEL = (4 * MS, 100 * MS, 20 * MS)
-MAX_DEPTH = len(DELAY_BY_LEVEL)
 HOLD_LABEL = "hold"  # The label of the choices that select change points.
 FRACTION_RESOLUTION = 10**6  # The number of distinct results of `choose_fraction`.
 MAX_REPORTED_DELAYS = 5

@@ -18,9 +18,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.request_faults import find_affected_requests
-from weaklink.harness.contracts.steps import find_step_events
-from weaklink.harness.contracts.stub_calls import decode_stub_call
+from weaklink.harness.contracts.steps import STEP_F, find_step_events
 from weaklink.harness.history.formatting import (
     format_call_label,
     format_op_error,
@@ -29,7 +27,7 @@ from weaklink.harness.history.formatting import (
     truncate_end,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import WATCH, Op
+from weaklink.harness.history.op import AFFECTED_REQUEST_F, STUB_CALL_F, WATCH, Op
 from weaklink.harness.report.html.anomaly_view import PageAnomaly
 from weaklink.harness.report.html.node_periods import (
     NodePeriod,
@@ -328,6 +326,10 @@ def _mark_requests(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator
 
     These are not arrows, because an interceptor does not know whether the receiver got a request.
     """
+    if not any(op.f in (STEP_F, STUB_CALL_F, AFFECTED_REQUEST_F) for op in observations):
+        return
+    from weaklink.harness.contracts.request_faults import find_affected_requests
+    from weaklink.harness.contracts.stub_calls import decode_stub_call
 
     def find_lane(service: str) -> str:
         members = [node for node in nodes if get_service_name(node) == service]

@@ -22,7 +22,6 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan, format_hosts
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
-from weaklink.harness.report.case_view import build_case_view, find_only_case
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.failure_report import FailureReport, ShrinkSummary
 from weaklink.harness.report.fault_table import (
@@ -117,7 +116,6 @@ def write_run_page(
     anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
     fault_events = list_display_events(history)
     outages = describe_outages(history)
-    case = find_only_case(plan, history)
     run = {
         "name": plan.name,
         "title": sanitize_line(plan.title),
@@ -132,7 +130,7 @@ def write_run_page(
         "seeded_bugs": list(map(sanitize_line, describe_seeded_bugs(plan, system, outcomes))),
         "facts": [*_list_run_facts(plan, system, history), ("took", f"{duration_s:.1f} s")],
         "command": command,
-        "case_views": build_case_view(case) if case else (),
+        "case_views": _build_case_views(plan, history) if plan.sweep_session else (),
         "sequence_plot": SEQUENCE_PLOT_FILE if (run_dir / SEQUENCE_PLOT_FILE).exists() else "",
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
         "checks": build_verdict_rows(outcomes),
@@ -148,6 +146,13 @@ def write_run_page(
     records = load_node_records(run_dir, calls, next(iter(anomalies), None))
     heading = _Heading(plan.title or plan.name, sanitize_line(headline), tone)
     _write_page(run_dir, heading, history, calls, results, views, records, plots, run)
+
+
+def _build_case_views(plan: Plan, history: History) -> Sequence[object]:
+    from weaklink.harness.report.case_view import build_case_view, find_only_case
+
+    case = find_only_case(plan, history)
+    return build_case_view(case) if case else ()
 
 
 def write_history_page(

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
-from weaklink.harness.report.item_sequence import ItemSequence, SequenceStep, SequenceStepKind
 from weaklink.harness.report.plots import canvas
 from weaklink.harness.report.plots.palette import (
     GRID_COLOR,
@@ -17,6 +16,7 @@ from weaklink.harness.report.plots.palette import (
     TEXT_COLOR,
     get_fault_color,
 )
+from weaklink.harness.report.sequence_format import ItemSequence, SequenceStep, SequenceStepKind
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -24,7 +24,6 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
-from weaklink.harness.base.request_trace import SMOKE_RESULT_F, TRACE_F
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -34,12 +33,13 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
+from weaklink.harness.history.op import FAIL, INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import PinnedClients, Plan
 from weaklink.harness.properties.syntax import QueryProperty
+from weaklink.harness.runner.applications.checkers import list_declared_operations
 from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.checkers import build_checkers, list_declared_operations
+from weaklink.harness.runner.building.checkers import build_checkers
 from weaklink.harness.runner.building.components import build_driver
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.checking.check_suite import CheckSuite

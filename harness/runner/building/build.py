@@ -30,12 +30,12 @@ from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import parse_triggers
 from weaklink.harness.plan.env_files import check_program_files
 from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
-from weaklink.harness.properties.python_declarations import PythonDeclarations, find_declarations
 from weaklink.harness.runner.building.ambiguities import warn_about_ambiguities
 from weaklink.harness.runner.building.components import build_driver, build_upgraded_system
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, PlanBuilder
@@ -58,7 +58,7 @@ class RunnableTest(Struct, frozen=True):
         online_checker: Checks during the run and can stop it, if the plan has `stop_on`.
         log_rules: What each node must not log.
         exports: See `Workload.exports`.
-        python: What the plan's Python code defines. It is recorded in the history.
+        declarations: The history event that lists what the plan's Python code defines, if any.
     """
 
     driver: Driver
@@ -68,7 +68,7 @@ class RunnableTest(Struct, frozen=True):
     online_checker: OnlineChecker | None = None
     log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
-    python: PythonDeclarations = PythonDeclarations()
+    declarations: Op | None = None
 
     @property
     def capabilities(self) -> DriverCapabilities:
@@ -227,7 +227,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         online_checker=online,
         log_rules=_log_rules_by_node(plan, system),
         exports=workload.exports,
-        python=built.python,
+        declarations=built.python.to_op() if built.python else None,
     )
 
 
@@ -270,9 +270,10 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
     )
     if not plan.sweep_session:
         return config
+    from weaklink.harness.properties.python_declarations import PythonDeclarations
     from weaklink.harness.scenario.session import add_session
 
-    return add_session(config, plan, built.python)
+    return add_session(config, plan, built.python or PythonDeclarations())
 
 
 def _list_step_faults(built: BuiltPlan) -> tuple[StepFault, ...]:
@@ -303,6 +304,7 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
     Raises:
         PlanError: If the plan is no longer valid, or if its checkers are user code.
     """
+    from weaklink.harness.properties.python_declarations import find_declarations
     from weaklink.harness.runner.building.checkers import build_checkers
 
     recorded = find_declarations(history)

@@ -2,31 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
-from weaklink.checker.run.corruption import CorruptionChecker
-from weaklink.checker.run.evidence import DeclaredOperation, EvidenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
-from weaklink.checker.run.operation_assertions import OperationAssertionChecker
-from weaklink.checker.run.properties import PropertyChecker
 from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
-from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
+from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.contracts.system import is_import_path, short_name
-from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
-from weaklink.harness.plan.schema import OPERATIONS, Plan
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
-from weaklink.harness.runner.building.system_config import log_rules
-from weaklink.harness.runner.building.validation import fault_kind
+from weaklink.harness.store.run_result import EVIDENCE_CHECK
 
 
 def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Checker]:
@@ -35,82 +27,26 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     `reports_state` says whether nodes report their final state, which the convergence check needs.
     """
     plan = built.plan
-    workload = built.workload
-    nodes = built.nodes
-    workload_checkers = workload.checkers
-    if any(fault.name == "restore" for fault in plan.nemesis):
-        reads_at_end = workload.final_generator is not None and not workload.supports_op_list
-        workload_checkers = {
-            name: RestoreAwareChecker(item, last_branch_only=reads_at_end)
-            for name, item in workload_checkers.items()
-        }
-    required_ops = tuple(sorted(workload.workload_operations or workload.required_operations))
-    checkers: dict[str, Checker] = {
-        name: ThresholdChecker(item, plan.thresholds, required_ops, nodes)
-        for name, item in workload_checkers.items()
-    }
-    if not (workload_checkers or plan.sweep_session):
-        checkers[EvidenceChecker.name] = EvidenceChecker(
-            list_declared_operations(built, required_ops),
-            plan.thresholds,
-            nodes,
-            is_python=plan.has_user_class,
-            has_checks=bool(built.properties) or _names_any_check(plan),
-        )
+    checkers = _build_workload_checkers(built)
     if reports_state:
-        checkers["convergence"] = ConvergenceChecker(nodes)
-    placement = ClientPlacement(nodes, plan.concurrency)
-    corruptions = [fault for fault in plan.nemesis if fault.name == CORRUPT_FILE]
-    allows_outage = any(fault.options.get("allow_outage") for fault in corruptions)
-    if corruptions:
-        operations = list_declared_operations(built, required_ops)
-        reads = {name for name, operation in operations.items() if operation.is_read}
-        checkers[CorruptionChecker.name] = CorruptionChecker(lambda op: is_read(op, reads))
-    if plan.has_custom_operations:
-        checkers[OperationAssertionChecker.name] = OperationAssertionChecker(
-            list_declared_operations(built, required_ops),
-            plan.recovery_time,
-            has_lasting_faults=has_lasting_faults(plan),
-            live_clients=0 if plan.driver.deterministic else plan.concurrency,
-            placement=placement,
-            allows_outage=allows_outage,
-            is_scenario=bool(plan.sweep_session),
-            is_python=plan.has_user_class,
-        )
-    is_live = not built.plan.driver.deterministic
-    login = parse_login(plan.workload.options) if plan.workload.name == OPERATIONS else None
-    checkers |= {
-        prop.name: PropertyChecker(
-            prop,
-            plan.recovery_time,
-            is_live=is_live,
-            has_own_user=bool(login and login.expressions),
-            has_long_watch=not is_live and plan.settle is None,
-            has_lasting_faults=has_lasting_faults(plan),
-        )
-        for prop in built.properties
-    }
-    kinds = [fault_kind(fault.name) for fault in plan.nemesis]
+        checkers["convergence"] = ConvergenceChecker(built.nodes)
+    checkers |= _build_application_checkers(built)
     checkers["faults-applied"] = FaultsAppliedChecker(
-        kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True, nodes=nodes
+        [fault_kind(fault.name) for fault in plan.nemesis],
+        required=plan.thresholds.all_faults_applied,
+        requires_overlap=True,
+        nodes=built.nodes,
     )
-    recovery = None if built.may_destroy_data or allows_outage else plan.final_read_delay
-    availability = AvailabilityChecker(
-        max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
-        recovery_time=recovery,
-        placement=placement,
-        allow_late_recovery=plan.recovery_time is None,
-        has_lasting_faults=has_lasting_faults(plan),
-        may_end_early=plan.ops is not None and not plan.has_custom_operations,
-        has_custom_operations=plan.has_custom_operations,
-        is_python=plan.has_user_class,
-    )
-    checkers.setdefault("availability", availability)  # A workload may have its own.
-    for name in plan.checkers if plan.has_command else ("stats", *plan.checkers):
+    if "availability" not in checkers:  # A workload may bring a different one.
+        checkers["availability"] = _build_availability_checker(built)
+
+    names = plan.checkers if plan.has_command else ("stats", *plan.checkers)
+    for name in names:
         if is_import_path(name):
             checkers[short_name(name)] = built.custom_checkers[name]
         else:
             checkers.setdefault(name, import_object(REGISTRY[name])())
+
     if session := plan.session:
         from weaklink.checker.effects.checker import EffectChecker
 
@@ -122,42 +58,63 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     return checkers
 
 
-def list_declared_operations(
-    built: CheckablePlan, names: Sequence[str]
-) -> dict[str, DeclaredOperation]:
-    """Return the plan's facts about each operation type, such as whether it is a read.
-
-    The result is keyed by operation name. If the plan defines its own operations, the result
-    describes those. Otherwise it describes `names`, the operations of a built-in workload.
-    """
+def _build_workload_checkers(built: CheckablePlan) -> dict[str, Checker]:
+    """Return the workload's checkers, wrapped so that too few operations give no valid verdict."""
     plan = built.plan
-    if plan.has_user_class:
-        return {
-            it.name: DeclaredOperation(it.min_ok_ops, it.dependencies, it.read_only)
-            for it in built.python.operations
-        }
-    if plan.workload.name != OPERATIONS:
-        return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
-    reads = find_custom_read_ops(plan.workload.options["operations"])
-    return {
-        name: DeclaredOperation(
-            template.min_ok_ops, template.dependencies, name in reads, template.expectation_count
+    workload = built.workload
+    if not workload.checkers and not plan.sweep_session:
+        from weaklink.harness.runner.applications.checkers import build_evidence_checker
+
+        return {EVIDENCE_CHECK: build_evidence_checker(built)}
+
+    restores_backups = any(fault.name == "restore" for fault in plan.nemesis)
+    reads_at_end = workload.final_generator is not None and not workload.supports_op_list
+    checkers: dict[str, Checker] = {}
+    for name, checker in workload.checkers.items():
+        if restores_backups:
+            checker = RestoreAwareChecker(checker, last_branch_only=reads_at_end)
+        checkers[name] = ThresholdChecker(
+            checker, plan.thresholds, built.operation_names, built.nodes
         )
-        for name, template in parse_custom_operations(plan.workload.options).items()
-    }
+    return checkers
 
 
-def _names_any_check(plan: Plan) -> bool:
-    """Return whether a plan asks for a check other than a property that could find a violation.
+def _build_application_checkers(built: CheckablePlan) -> dict[str, Checker]:
+    """Return the checkers that only programs and databases can need."""
+    plan = built.plan
+    corrupts_files = any(fault.name == CORRUPT_FILE for fault in plan.nemesis)
+    if not (corrupts_files or plan.has_custom_operations or built.properties):
+        return {}
+    from weaklink.harness.runner.applications import checkers as application
 
-    That can be a checker, a forbidden log pattern, `max_outage`, or an expected `invalid` verdict.
-    """
-    logs = log_rules(plan)
-    return bool(
-        set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
-        or any(rules.forbid for rules in (logs, *logs.services.values()))
-        or plan.max_outage is not None
-        or Verdict.INVALID in plan.expect.values()
+    checkers = {}
+    if corrupts_files:
+        checkers["corruption"] = application.build_corruption_checker(built)
+    if plan.has_custom_operations:
+        checkers["operation-assertions"] = application.build_assertion_checker(
+            built, allows_outage=_allows_outage(plan)
+        )
+    return checkers | application.build_property_checkers(built)
+
+
+def _build_availability_checker(built: CheckablePlan) -> Checker:
+    plan = built.plan
+    must_recover = not (built.may_destroy_data or _allows_outage(plan))
+    return AvailabilityChecker(
+        max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
+        recovery_time=plan.final_read_delay if must_recover else None,
+        placement=ClientPlacement(built.nodes, plan.concurrency),
+        allow_late_recovery=plan.recovery_time is None,
+        has_lasting_faults=has_lasting_faults(plan),
+        may_end_early=plan.ops is not None and not plan.has_custom_operations,
+        has_custom_operations=plan.has_custom_operations,
+        is_python=plan.has_user_class,
+    )
+
+
+def _allows_outage(plan: Plan) -> bool:
+    return any(
+        fault.name == CORRUPT_FILE and fault.options.get("allow_outage") for fault in plan.nemesis
     )
 
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
 from inspect import Parameter, signature
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from msgspec import msgpack
 from msgspec.structs import replace
@@ -30,8 +30,6 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.base.plugins import LazyRegistry, import_object
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -49,8 +47,6 @@ from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import COMPOSE, DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import override_settings
-from weaklink.harness.properties.python_declarations import PythonOperation
-from weaklink.harness.runner.applications.python_code import import_operations
 from weaklink.harness.runner.building.seeded_bugs import (
     inject_workload_bug,
     select_bug,
@@ -64,6 +60,9 @@ from weaklink.harness.runner.building.system_config import (
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
 
 if TYPE_CHECKING:
+    from weaklink.harness.client.services import MultiServiceSystem
+    from weaklink.harness.contracts.application import ApplicationPort
+    from weaklink.harness.properties.python_declarations import PythonOperation
     from weaklink.nemesis.package import NemesisPackage
     from weaklink.workloads.application.users.runtime import UserCode
 
@@ -176,11 +175,19 @@ def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
 
 def bind_workload(system: System, spec: SystemSpec) -> System:
     """Select the service that the workload's clients use, if there are any. Return `system`."""
-    if isinstance(system, MultiServiceSystem):
+    if _is_multi_service(system):
         from weaklink.workloads.application.assembly import select_client_service
 
         select_client_service(system, spec.workload_options)
     return system
+
+
+def _is_multi_service(system: System) -> TypeGuard[MultiServiceSystem]:
+    if not isinstance(system, ExternalSystem):
+        return False
+    from weaklink.harness.client.services import MultiServiceSystem
+
+    return isinstance(system, MultiServiceSystem)
 
 
 def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
@@ -321,6 +328,8 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
     """
     if plan.has_user_class:
+        from weaklink.harness.runner.applications.python_code import import_operations
+
         return build_python_workload(plan, import_operations(plan))
     name = plan.workload.name
     options = plan.workload.options
@@ -350,7 +359,7 @@ def build_python_workload(plan: Plan, operations: Sequence[PythonOperation]) -> 
 
 def build_application(plan: Plan, system: System, code: UserCode | None) -> ApplicationPort | None:
     """Construct the workload's clients and queries, or return None if `system` has no services."""
-    if not isinstance(system, MultiServiceSystem):
+    if not _is_multi_service(system):
         return None
     from weaklink.workloads.application.assembly import ApplicationWorkload
 
@@ -421,12 +430,7 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
     if kind is DriverKind.PROCESS_SIM:
         from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 
-        factory = workload_factories(effective_name(plan)).import_paths.get(plan.workload.name)
-        modules = [factory.partition(":")[0]] if factory else []
-        if plan.has_user_class or plan.python_properties:
-            modules += PYTHON_WORKLOAD_MODULES
-        modules += ["weaklink.harness.scenario.session"] * bool(plan.sweep_session)
-        return ProcessSimDriver(plan, modules)
+        return ProcessSimDriver(plan, _list_controller_modules(plan))
     if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver
 
@@ -434,3 +438,22 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
     from weaklink.harness.drivers.live.driver import LiveDriver
 
     return LiveDriver()
+
+
+def _list_controller_modules(plan: Plan) -> list[str]:
+    """Return the modules of components that the simulated controller should preload.
+
+    All faults are included, so that plans with different faults can share one fork server.
+    """
+    from weaklink import nemesis
+
+    factories = list(nemesis.IMPORT_PATHS.values())
+    workload_paths = workload_factories(effective_name(plan)).import_paths
+    if plan.workload.name in workload_paths:
+        factories.append(workload_paths[plan.workload.name])
+    modules = list(dict.fromkeys(factory.partition(":")[0] for factory in factories))
+    if plan.has_user_class or plan.python_properties:
+        modules += PYTHON_WORKLOAD_MODULES
+    if plan.sweep_session:
+        modules.append("weaklink.harness.scenario.session")
+    return modules

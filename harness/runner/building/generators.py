@@ -13,11 +13,11 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.served import is_served
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.work_limits import until_event_limit, until_outage
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
-from weaklink.harness.properties.watch_periods import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.lasting_faults import (
     awaits_late_recovery,
@@ -92,7 +92,10 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         first_writer = plan.concurrency - plan.pinned_clients.writers
         first_reader = first_writer - plan.pinned_clients.readers
         reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
-        reads |= {it.name for it in built.python.operations if it.read_only}
+        if built.python:
+            reads |= {
+                operation.name for operation in built.python.operations if operation.read_only
+            }
         is_read_op = (lambda op: op.f in reads) if plan.has_custom_operations else is_read
         threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
         main = gen.with_pinned_clients(main, *threads, built.nodes, is_read_op)

@@ -6,8 +6,8 @@ This is the only validator. It continues after an error, so that it finds all pr
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -15,31 +15,17 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
-    OptionErrors,
     OptionPath,
 )
-from weaklink.harness.client.op_templates import (
-    OperationTemplate,
-    has_login,
-    parse_custom_operations,
-    parse_login,
-)
-from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
-from weaklink.harness.properties.language_limits import add_python_hint, reject_expressions
-from weaklink.harness.properties.python_declarations import PythonDeclarations
-from weaklink.harness.properties.syntax import Property, parse_properties
-from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.fault_limits import may_destroy_data
-from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan, try_build
 from weaklink.harness.runner.building.system_config import (
     locate_errors,
@@ -47,6 +33,11 @@ from weaklink.harness.runner.building.system_config import (
 )
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_representative_nodes
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.application import ApplicationPort
+    from weaklink.harness.properties.python_declarations import PythonDeclarations
+    from weaklink.harness.properties.syntax import Property
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -57,7 +48,7 @@ class CheckablePlan(Struct, frozen=True):
         workload: Its workload.
         nodes: The nodes that clients send requests to.
         properties: Its properties.
-        python: The operations and properties that its Python code defines.
+        python: The operations and properties that its Python code defines, if it has any.
         custom_checkers: The user-defined checkers, by their "module:factory" reference.
         may_destroy_data: Whether the faults may destroy more data than the system tolerates.
     """
@@ -66,9 +57,14 @@ class CheckablePlan(Struct, frozen=True):
     workload: Workload
     nodes: tuple[NodeId, ...]
     properties: Sequence[Property]
-    python: PythonDeclarations
+    python: PythonDeclarations | None
     custom_checkers: Mapping[str, Checker]
     may_destroy_data: bool
+
+    @property
+    def operation_names(self) -> tuple[str, ...]:
+        """The sorted names of the operations that the workload performs."""
+        return tuple(sorted(self.workload.workload_operations or self.workload.required_operations))
 
 
 class BuiltPlan(CheckablePlan, frozen=True):
@@ -106,7 +102,7 @@ class PlanBuilder:
         self._properties: Sequence[Property] = ()
         self._checkers: dict[str, Checker] = {}
         self._build()
-        self.errors = locate_errors(plan, list(map(add_python_hint, self._errors)))
+        self.errors = locate_errors(plan, self._errors)
 
     def to_checkable_plan(self) -> CheckablePlan:
         """Return the plan with the workload, properties and checkers needed to check a history.
@@ -148,7 +144,10 @@ class PlanBuilder:
         if self._workload:
             self._errors += validation.check_workload(plan, self._workload, self.system)
         self._build_faults(self._resolved.unbound_system)
-        self._build_properties(self._resolved.unbound_system)
+        if plan.defines_operations_or_properties or self._resolved.python:
+            from weaklink.harness.runner.applications.properties import build_properties
+
+            self._properties = build_properties(self._resolved, self._errors)
         for index, name in enumerate(plan.checkers):
             if is_import_path(name) and self._resolved.imports_plugins:
                 if checker := try_build(
@@ -199,47 +198,3 @@ class PlanBuilder:
             names = ", ".join(sorted(action.__name__ for action in missing))
             message = f"the {plan.driver} driver does not support the fault {fault.name} ({names})"
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
-
-    def _build_properties(self, system: System | None) -> None:
-        """Parse and validate the plan's `properties`, and add those written in Python."""
-        operations = None
-        login = None
-        with suppress(OptionErrors):  # They are reported for the workload.
-            operations = parse_custom_operations(self.plan.workload.options)
-            login = parse_login(self.plan.workload.options)
-        parse = partial(
-            parse_properties,
-            self.plan.properties,
-            operations,
-            has_login=has_login(self.plan.workload.options),
-        )
-        self._properties = try_build(self._errors, ("properties",), parse) or ()
-        if system and operations is not None:
-            check = validation.check_queries
-            try_build(
-                self._errors, ("properties",), check, self._properties, operations, login, system
-            )
-        if operations:
-            self._check_expressions(operations)
-        declared = {prop.name: prop for prop in self._resolved.python.properties}
-        self._properties = [
-            apply_default_periods(
-                prop,
-                self.plan.settle,
-                is_simulated=self.plan.driver == DriverMode.SIM,
-                has_faults=bool(self.plan.nemesis or self.plan.sweep_session),
-                has_lasting_faults=has_lasting_faults(self.plan),
-            )
-            for prop in ({prop.name: prop for prop in self._properties} | declared).values()
-        ]
-        if (session := self.plan.session) and not session.case:  # It has watched an idle system.
-            self._properties = [replace(prop, settle=0) for prop in self._properties]
-
-    def _check_expressions(self, operations: Mapping[str, OperationTemplate]) -> None:
-        written = self.plan.workload.options["operations"]
-        errors = [
-            *reject_expressions(("workload", "operations"), written, operations),
-            *reject_expressions(("properties",), list(self.plan.properties), operations),
-        ]
-        paths = {error.path for error in errors}  # Other errors there are only consequences.
-        self._errors = [error for error in self._errors if error.path not in paths] + errors

@@ -29,8 +29,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_service_prefix
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
-from weaklink.harness.properties.python_declarations import PythonDeclarations
-from weaklink.harness.runner.applications.python_code import import_python_code
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import (
@@ -39,6 +37,7 @@ from weaklink.harness.runner.building.system_config import (
 )
 
 if TYPE_CHECKING:
+    from weaklink.harness.properties.python_declarations import PythonDeclarations
     from weaklink.workloads.application.users.runtime import UserCode
 
 T = TypeVar("T")
@@ -75,7 +74,7 @@ class ResolvedPlan:
         unbound_system: The system, even if the workload does not fit its services.
         spec: What `valid_system` was constructed from.
         nodes: The nodes that clients send requests to.
-        python: The operations and properties that the plan's Python code defines.
+        python: The operations and properties that the plan's Python code defines, or None.
         user_code: That code, if it was imported.
     """
 
@@ -95,7 +94,7 @@ class ResolvedPlan:
         self.valid_system: System | None = None
         self.valid_workload: Workload | None = None
         self.nodes: tuple[NodeId, ...] = ()
-        self.python = recorded or PythonDeclarations()
+        self.python = recorded
         self.user_code: UserCode | None = None
         self._resolve_variant = partial(
             ResolvedPlan,
@@ -222,16 +221,18 @@ class ResolvedPlan:
         plan = self.plan
         if not (self.imports_plugins and (plan.has_user_class or plan.python_properties)):
             return None
-        self.python, code = try_build(self.errors, (), import_python_code, plan) or (
-            self.python,
-            None,
-        )
+        from weaklink.harness.runner.applications.python_code import import_python_code
+
+        imported = try_build(self.errors, (), import_python_code, plan)
+        if imported is None:
+            return None
+        self.python, code = imported
         return code
 
     def _build_workload(self) -> None:
         if self.plan.has_user_class:
             build_python = components.build_python_workload
-            operations = self.python.operations
+            operations = self.python.operations if self.python else ()
             workload = try_build(self.errors, ("workload",), build_python, self.plan, operations)
             self.valid_workload = workload if operations else None
         elif self.may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):

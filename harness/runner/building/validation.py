@@ -13,36 +13,23 @@ from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
     OptionPath,
-    collect_errors,
-    raise_errors,
 )
 from weaklink.harness.base.suggestions import find_misspelling
-from weaklink.harness.client.op_templates import OperationTemplate
-from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
-    SimulationSupport,
     SupportsBackup,
 )
 from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
     CORRUPT_FILE,
-    CUSTOM_FAULT,
     EXTERNAL_SYSTEM_ACTIONS,
-    FAULT_ALIASES,
     QUORUM_SAFE,
     ROLE_TARGETS,
     Backup,
     Nemesis,
-    find_fault_kind,
 )
 from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.steps import DISK
-from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.contracts.system import (
     System,
     all_node_ids,
@@ -60,25 +47,13 @@ from weaklink.harness.plan.schema import (
     Plan,
     ScheduledOp,
 )
-from weaklink.harness.properties.syntax import Property, QueryProperty
+from weaklink.harness.runner.building.fault_kinds import iter_known_faults
 from weaklink.harness.runner.building.system_config import (
     check_log_services,
     check_single_program,
     runs_as_service,
 )
 from weaklink.systems import get_system_traits
-
-
-def fault_kind(fault: str) -> str:
-    """Return the kind of a fault, given its name in a plan.
-
-    >>> fault_kind("torn-write"), fault_kind("slow"), fault_kind("kill"), fault_kind("mine:Flood")
-    ('disk', 'packet', 'kill', 'fault')
-    """
-    if is_import_path(fault):
-        return CUSTOM_FAULT
-    kind = find_fault_kind(fault)
-    return kind.name if kind else FAULT_ALIASES.get(fault, fault)
 
 
 def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
@@ -254,7 +229,7 @@ def check_fault(
     missing = sorted(nemesis.required_operations - system.supports)
     shards = fault.options.get("shards", 0)
     available_shards = system.capabilities.shards
-    # `_check_external_system` has a better message for `corrupt`.
+    # `check_external_system` has a better message for `corrupt`.
     if missing and not (fault.name == "corrupt" and isinstance(system, ExternalSystem)):
         enabling_options = system.capabilities.enabling_options
         options = ", ".join(sorted({enabling_options[f] for f in missing if f in enabling_options}))
@@ -373,27 +348,6 @@ def _make_role_error(path: OptionPath, owner: str, role: str, roles: frozenset[s
     return OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 
-def check_queries(
-    properties: Sequence[Property],
-    operations: Mapping[str, OperationTemplate],
-    login: OperationTemplate | None,
-    system: System,
-) -> None:
-    """Raise OptionErrors for the properties whose queries the system cannot answer."""
-    errors: list[OptionError] = []
-    for index, prop in enumerate(properties):
-        if not isinstance(system, MultiServiceSystem):
-            message = f"{system.name} cannot answer queries; only programs and databases can"
-            errors.append(OptionError((index,), message, OptionCode.UNSUPPORTED))
-        elif isinstance(prop, QueryProperty):
-            from weaklink.workloads.application.queries import validate_query
-
-            fields = operations[prop.for_each].fields if prop.for_each else ()
-            with collect_errors(errors, index, prop.kind.value):
-                validate_query(system, prop.query, fields, login)
-    raise_errors(errors)
-
-
 def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
     """Yield the errors in a plan's `driver`, `hosts`, `service_times` and `driver_options`."""
     from weaklink.harness.runner.building.driver_options import check_driver_options
@@ -408,7 +362,9 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
     elif system:
         yield from message_costs.check_service_times(plan.service_times, system)
     if isinstance(system, ExternalSystem):
-        yield from _check_external_system(plan, system)
+        from weaklink.harness.runner.building.external_validation import check_external_system
+
+        yield from check_external_system(plan, system)
     elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
         message = (
             f"each node must import {short_name(plan.system.name)}: move it from __main__ to an "
@@ -420,100 +376,6 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
     yield from check_driver_options(plan, system)
 
 
-def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
-    """Yield an error for each driver or fault that an external program or database cannot use."""
-    name = system.name
-    disk_backend = plan.driver_options.get("disk_backend")
-    if isinstance(system, SupportsContainers):
-        yield from _check_containers(plan)
-    elif plan.has_command and plan.driver.deterministic:
-        message = "a command cannot be simulated: use `driver: live`, which is its default"
-        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    elif select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
-        services = [system.service_of(node) for node in all_node_ids(system)]
-        unsupported = (
-            service.name
-            for service in services
-            if service.capabilities.simulation is SimulationSupport.NONE
-        )
-        if first_unsupported := next(unsupported, ""):
-            supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
-            message = f"{first_unsupported!r} cannot be simulated ({supported}): use `driver: live`"
-            yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    stubs = [
-        it for it in all_node_ids(system) if isinstance(system.service_of(it), SupportsStubCalls)
-    ]
-    if stubs and not isinstance(plan.hosts, str):
-        message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
-        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
-    if plan.tracks_steps:
-        yield from _check_steps(plan, system)
-    for path, fault, kind in _known_faults(plan):
-        if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
-            message = f"the clock of {name!r} cannot be moved: {reason}"
-            yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if kind in ("http", "reset") and (problem := _explain_no_relays(plan, system)):
-            message = f"in a live run, this fault needs TCP relays, which {problem}"
-            yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if fault.name == "corrupt":
-            problem = f"the record format and recovery procedure of {name!r} are unknown"
-            message = (
-                f"corrupt supports only state machine systems: {problem}; use corrupt-file instead"
-            )
-            yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if fault.name in ("slow-disk", "fill-disk") and disk_backend == "syscalls":
-            message = (
-                f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
-            )
-            yield OptionError(path, message, OptionCode.UNSUPPORTED)
-
-
-def _check_containers(plan: Plan) -> Iterator[OptionError]:
-    """Yield an error for each fault, driver or `hosts` setting that containers cannot use."""
-    for path, fault, kind in _known_faults(plan):
-        if kind == "packet" and fault.options.get("duplicate"):
-            message = "the packets of containers cannot be duplicated"
-            yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
-    if plan.driver.deterministic:
-        message = (
-            "containers cannot be simulated: use `driver: live`, or write a plan for the simulator "
-            "(see docs/how-to/compose.md#simulate-the-project)"
-        )
-        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    elif plan.hosts != "local":
-        message = "containers run on this machine's engine: remove `hosts`"
-        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
-
-
-def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
-    """Yield the errors of a plan that records steps or has `step` faults."""
-    if problem := _explain_no_relays(plan, system):
-        message = f"in a live run, steps are observed by TCP relays, which {problem}"
-        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    names = list(system.services or all_node_ids(system))
-    for path, fault, kind in _known_faults(plan):
-        for key, special in (("sender", CLIENTS), ("receiver", DISK)) if kind == "step" else ():
-            name = fault.options.get(key, special)
-            if name not in (*names, special):
-                message = f"there is no service {name!r}: {suggest_spelling(str(name), names)}"
-                yield OptionError((*path, key), message, OptionCode.UNKNOWN_NAME)
-
-
-def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
-    """Return why a live run of the plan cannot use TCP relays, or "" if it can or is simulated."""
-    if plan.driver.deterministic:
-        return ""
-    if not system.capabilities.supports_relays:
-        return f"{system.name!r} would bypass"
-    if plan.hosts not in ("local", "namespaces"):
-        return "work only on this machine: use `hosts: local`"
-    if plan.driver_options.get("network_backend") == "nft":
-        return "`network_backend: nft` disables"
-    if any(f.options.get("duplicate") or f.options.get("reorder") for f in plan.nemesis):
-        return "cannot duplicate or reorder packets, as another fault of the plan requires"
-    return ""
-
-
 def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
     """Yield an error for each driver, host or fault that Maelstrom-style programs cannot use."""
     nodes = f"nodes of {system.name!r}"
@@ -523,7 +385,7 @@ def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
     if plan.hosts != "local":
         message = f"{nodes} can run only on this machine: use `hosts: local`"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
-    for path, fault, kind in _known_faults(plan):
+    for path, fault, kind in iter_known_faults(plan):
         options = fault.options
         if options.get("duplicate") and options.get("clients", "links" not in options):
             message = "client requests must not be duplicated: set `clients: false`"
@@ -533,18 +395,6 @@ def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
                 f"{system.name!r} does not support {fault.name}, only network and process faults"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
-
-
-def _known_faults(plan: Plan) -> Iterator[tuple[OptionPath, ComponentSpec, str]]:
-    """Yield `(path in the plan, fault, fault kind)` for each fault that has a recognized name.
-
-    The kind is a category such as "disk" or "clock".
-    """
-    from weaklink.nemesis import REGISTRY
-
-    for index, fault in enumerate(plan.nemesis):
-        if fault.name in REGISTRY or is_import_path(fault.name):
-            yield ("nemesis", index), fault, fault_kind(fault.name)
 
 
 def check_checkers(

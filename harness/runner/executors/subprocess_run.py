@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TypeVar
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.client.op_templates import has_login
+from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.properties.syntax import Property, parse_properties
-from weaklink.harness.properties.timing import max_polling_time
-from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
-from weaklink.harness.runner.applications.python_code import import_python_code
 from weaklink.harness.runner.building.lasting_faults import awaits_late_recovery
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.executors.process_pool import imap_unordered
@@ -37,14 +31,11 @@ def run_timeout(plan: Plan) -> float:
         if awaits_late_recovery(plan):  # The clients may wait for a recovery just as long.
             timeout_s += SIMULATED_MAX_DELAY / SECOND
         return 2 * timeout_s
-    properties: list[Property] = []
-    with suppress(OptionErrors):  # The run reports them.
-        properties = parse_properties(
-            plan.properties, None, has_login=has_login(plan.workload.options)
-        )
-        if plan.has_user_class or plan.python_properties:
-            properties += import_python_code(plan)[0].properties
-    return timeout_s + max(map(max_polling_time, properties), default=0) / SECOND
+    if plan.defines_operations_or_properties:
+        from weaklink.harness.runner.applications.properties import find_max_polling_time
+
+        timeout_s += find_max_polling_time(plan) / SECOND
+    return timeout_s
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:

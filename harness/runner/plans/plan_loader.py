@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Struct
 
@@ -17,16 +17,18 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride
-from weaklink.harness.runner.applications.compose_plan import derive_compose_plan, is_compose_file
 from weaklink.harness.runner.building.build import load_built_plan, load_plan, validate_for_sweep
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.store.file_ownership import is_results_directory
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.containers import EntryChoice
+
 
 T = TypeVar("T")
 
@@ -153,6 +155,11 @@ def load_sweep_plan(
     Raises:
         UserError: If the plan is invalid, or `name` refers to several.
     """
+    from weaklink.harness.runner.applications.compose_plan import (
+        derive_compose_plan,
+        is_compose_file,
+    )
+
     paths = find_plan_files(name)
     if len(paths) != 1:
         raise UserError(f"{name}: expected one plan, found {len(paths)}")

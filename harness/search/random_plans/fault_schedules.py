@@ -24,8 +24,8 @@ from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.validation import fault_kind
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform

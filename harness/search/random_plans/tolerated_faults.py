@@ -15,7 +15,7 @@ from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
 from weaklink.harness.contracts.nemesis import REPLACE_NODE, get_declared_name
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.validation import fault_kind
+from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.nemesis.target import to_explicit_form
 

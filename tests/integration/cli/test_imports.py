@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,68 @@ PLAN_MACHINERY = {
 }
 PROCESS_MACHINERY = {"asyncio", "httpx", "weaklink.harness.drivers.live.driver"}
 OTHER_WORKLOADS = {"weaklink.workloads.kafka", "weaklink.checker.transactions"}
+# The modules that exist to test applications, as patterns of their names below `weaklink`.
+APPLICATION_MODULES = (
+    "checker.effects*",
+    "checker.run.evidence",
+    "checker.run.operation_*",
+    "checker.run.properties",
+    "harness.analysis.harm",
+    "harness.base.request_trace",
+    "harness.base.tls_contexts",
+    "harness.client.*sql*",
+    "harness.client.command_options",
+    "harness.client.http*",
+    "harness.client.op_templates",
+    "harness.client.postgres",
+    "harness.client.redis",
+    "harness.client.request*",
+    "harness.client.response*",
+    "harness.client.service*",
+    "harness.compat.application_renames",
+    "harness.contracts.application",
+    "harness.contracts.checkpoints",
+    "harness.contracts.containers",
+    "harness.contracts.effects",
+    "harness.contracts.request_faults",
+    "harness.contracts.scenarios",
+    "harness.contracts.steps",
+    "harness.contracts.stub_calls",
+    "harness.contracts.traffic",
+    "harness.drivers.live.certificates",
+    "harness.drivers.live.checkpoint*",
+    "harness.drivers.live.containers*",
+    "harness.drivers.live.external_*",
+    "harness.drivers.live.network.*relay*",
+    "harness.drivers.live.stub_*",
+    "harness.drivers.process_sim.*",
+    "harness.injection.interceptor",
+    "harness.injection.step_tracker",
+    "harness.plan.command_workload",
+    "harness.properties*",
+    "harness.protocols*",
+    "harness.report.case_view",
+    "harness.report.id_matching",
+    "harness.report.item_sequence",
+    "harness.report.request_diagram",
+    "harness.runner.applications*",
+    "harness.scaffold*",
+    "harness.scenario*",
+    "harness.*sweep*",
+    "nemesis.connection_reset",
+    "nemesis.http_requests",
+    "nemesis.steps",
+    "systems.compose*",
+    "systems.databases*",
+    "systems.services*",
+    "workloads.application*",
+)
+# These declare a part of what all plans and drivers share, so every run imports them.
+SHARED_DECLARATIONS = {
+    "harness.compat.application_renames",  # Rows of the table of deprecated plan keys.
+    "harness.contracts.steps",  # The fields of three members of the union `Action`.
+    "harness.drivers.process_sim.options",  # Any plan may set the options of every driver.
+}
 HISTORY = """\
 {"process": 0, "type": "invoke", "f": "write", "value": 1}
 {"process": 0, "type": "ok", "f": "write", "value": 1}
@@ -64,6 +127,48 @@ def test_command_imports_only_what_it_needs(
     )
     code = "from weaklink.harness.cli.main import main; assert main() == 0"
     assert list_imports(code, tmp_path, *command.split()) & (unwanted | LARGE_LIBRARIES) == set()
+
+
+def find_application_modules(modules: set[str]) -> set[str]:
+    return {
+        module.removeprefix("weaklink.")
+        for module in modules
+        if any(fnmatchcase(module, f"weaklink.{pattern}") for pattern in APPLICATION_MODULES)
+    }
+
+
+@pytest.mark.parametrize(
+    ("arguments", "exit_code"),
+    [
+        ("demo-craq --driver sim", 0),
+        ("demo-zookeeper --driver sim --set expect.linearizable=valid", 1),
+        # This run fails because it lacks the expected anomaly.
+        (
+            "raft-kv --driver live --time-limit 2s --set nemesis=[] "
+            "--set expect.node-crashes=invalid",
+            1,
+        ),
+    ],
+    ids=["passing", "anomaly", "live"],
+)
+def test_run_of_bundled_plan_imports_no_application_testing(
+    arguments: str, exit_code: int, tmp_path: Path
+) -> None:
+    code = f"from weaklink.harness.cli.main import main; assert main() == {exit_code}"
+    modules = list_imports(code, tmp_path, "run", *arguments.split())
+    assert find_application_modules(modules) == SHARED_DECLARATIONS
+
+
+def test_no_plan_of_a_bundled_system_is_built_with_application_testing(tmp_path: Path) -> None:
+    code = """
+from weaklink.harness.runner.building.build import assemble_test, load_built_plan
+from weaklink.harness.runner.plans.plan_loader import BUNDLED_PLANS_DIR, list_plans_recursively
+
+for system in ("raft", "zookeeper", "craq"):
+    for path in list_plans_recursively(BUNDLED_PLANS_DIR / system):
+        assemble_test(load_built_plan(path))
+"""
+    assert find_application_modules(list_imports(code, tmp_path)) == SHARED_DECLARATIONS
 
 
 @pytest.mark.parametrize(

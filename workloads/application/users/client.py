@@ -25,11 +25,8 @@ from weaklink.harness.client.request_outcome import (
 )
 from weaklink.harness.contracts.external_system import ClientSettings
 from weaklink.harness.history.op import OK, Op, fail
-from weaklink.harness.properties.python_declarations import (
-    ASSERTION_FAILED,
-    UNEXPLAINED_EXCEPTION,
-    PythonOperation,
-)
+from weaklink.harness.history.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
+from weaklink.harness.properties.python_declarations import PythonOperation
 from weaklink.workloads.application.sampler import extract_input
 from weaklink.workloads.application.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
 from weaklink.workloads.application.users.api import User

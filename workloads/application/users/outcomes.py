@@ -25,8 +25,11 @@ from weaklink.harness.client.request_outcome import (
 )
 from weaklink.harness.client.retries import find_indeterminate_attempt
 from weaklink.harness.history.op import FAIL, INFO, OK
-from weaklink.harness.history.operation_report import SUSPECTED_ERROR
-from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
+from weaklink.harness.history.operation_report import (
+    ASSERTION_FAILED,
+    SUSPECTED_ERROR,
+    UNEXPLAINED_EXCEPTION,
+)
 from weaklink.workloads.application.users.api import ApiMisuseError, Indeterminate, Rejected, User
 from weaklink.workloads.application.users.assertions import is_instrumented
 from weaklink.workloads.application.users.http_tracking import RequestLog

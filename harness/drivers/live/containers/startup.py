@@ -11,7 +11,8 @@ from itertools import count
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.containers import RestartLimits, StartCondition, SupportsContainers
+from weaklink.harness.contracts.containers import RestartLimits, StartCondition
+from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers.network import ContainerNetwork
 from weaklink.harness.drivers.live.external_startup import StartupSequence

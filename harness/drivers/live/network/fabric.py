@@ -13,15 +13,17 @@ The addresses of external programs depend on their hosts; see `ExternalNetwork`.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
-from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.steps import RequestRule, StepEvent
-from weaklink.harness.contracts.stub_calls import RunCertificate
-from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.request_faults import InterceptionReport
+    from weaklink.harness.contracts.stub_calls import RunCertificate
+    from weaklink.harness.contracts.traffic import TrafficFlow
 
 
 class NetworkFabric:

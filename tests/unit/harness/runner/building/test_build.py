@@ -327,7 +327,9 @@ def build_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     def record_calls(label: str, fn: Any) -> Any:
         return wraps(fn)(lambda *args: (log.append(label), fn(*args))[1])
 
-    monkeypatch.setitem(FAULTS, "pause", record_calls("fault", FAULTS["pause"]))
+    monkeypatch.setattr(
+        "weaklink.nemesis.process.pause_fault", record_calls("fault", FAULTS["pause"])
+    )
     monkeypatch.setattr(
         validation, "check_fault", record_calls("validated", validation.check_fault)
     )

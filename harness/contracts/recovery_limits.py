@@ -1,0 +1,9 @@
+"""How long a run waits for a program that may be in a long backoff or timeout."""
+
+from __future__ import annotations
+
+from weaklink.harness.base.durations import SECOND
+
+SIMULATED_MAX_DELAY = 600 * SECOND
+# A delay that has doubled throughout a fault of 35 s ends within this time after it.
+LIVE_LASTING_FAULT_WATCH = 60 * SECOND

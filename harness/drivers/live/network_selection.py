@@ -1,0 +1,27 @@
+"""Select how the external programs of a live run get their addresses."""
+
+from __future__ import annotations
+
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
+from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.hosts.local_network import LocalNetwork
+from weaklink.harness.drivers.live.hosts.namespace_network import NamespaceNetwork
+from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedNetwork
+from weaklink.harness.drivers.live.hosts.ssh_network import SshNetwork
+
+
+def select_network_class(hosts: HostGroup) -> type[ExternalNetwork]:
+    """Return the class that assigns addresses to external programs on these hosts."""
+    match hosts.kind:
+        case "local":
+            return LocalNetwork
+        case "namespaces":
+            return NamespaceNetwork
+        case "simulated":
+            return SimulatedNetwork
+        case "containers":
+            from weaklink.harness.drivers.live.containers.network import ContainerNetwork
+
+            return ContainerNetwork
+        case _:
+            return SshNetwork
