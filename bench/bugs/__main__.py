@@ -7,17 +7,20 @@ from pathlib import Path
 
 import click
 
-from weaklink.harness.cli.app import CONTEXT_SETTINGS, register_command, results_dir_option
+from weaklink.harness.cli.definitions.shared import (
+    CONTEXT_SETTINGS,
+    define_command,
+    results_dir_option,
+)
 from weaklink.harness.cli.help_format import argument
 from weaklink.harness.cli.invocation import run_app
 
 PROGRAM_NAME = "python -m bench.bugs"
 
 
-@register_command(
+@define_command(
     f"{PROGRAM_NAME} raft vote-not-persisted",
     f"{PROGRAM_NAME} craq --fuzz --black-box --control-runs 100",
-    parent=None,
     context_settings=CONTEXT_SETTINGS,
 )
 @argument("system", metavar="SYSTEM", help="craq, raft or zookeeper.")

@@ -7,17 +7,20 @@ from pathlib import Path
 
 import click
 
-from weaklink.harness.cli.app import CONTEXT_SETTINGS, register_command, results_dir_option
+from weaklink.harness.cli.definitions.shared import (
+    CONTEXT_SETTINGS,
+    define_command,
+    results_dir_option,
+)
 from weaklink.harness.cli.help_format import argument
 from weaklink.harness.cli.invocation import run_app
 
 PROGRAM_NAME = "python -m bench.papers"
 
 
-@register_command(
+@define_command(
     f"{PROGRAM_NAME} cr-latency",
     f"{PROGRAM_NAME} --no-live --table claims.md",
-    parent=None,
     context_settings=CONTEXT_SETTINGS,
 )
 @argument("names", nargs=-1, metavar="[CLAIM]...", help="The claims to measure. Default: all.")

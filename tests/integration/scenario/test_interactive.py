@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.scenario_runs import run_session, send_all
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.cli import app
+from weaklink.harness.cli.definitions import searching
 from weaklink.harness.scenario import browser_prompt
 from weaklink.harness.scenario.interactive import BrowserPort, _request_listeners
 from weaklink.harness.scenario.ports import ScenarioClient
@@ -85,9 +85,9 @@ def test_busy_port_is_replaced_and_the_end_of_input_ends_the_recording(
     "arguments", ["--resume", "--isolated", "--shard 1/2", "--dask-scheduler tcp://h:1", "-- true"]
 )
 def test_options_that_need_a_command_are_rejected(arguments: str) -> None:
-    with app.sweep.make_context(
+    with searching.sweep.make_context(
         "sweep", ["plan.yaml", "--interactive", *arguments.split()]
     ) as context:
-        assert app.sweep.callback is not None
+        assert searching.sweep.callback is not None
         with pytest.raises(UserError, match=r"^--interactive"):
-            app.sweep.callback(**context.params)
+            searching.sweep.callback(**context.params)

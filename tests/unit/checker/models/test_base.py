@@ -16,7 +16,8 @@ from tests.support.paths import ROOT
 from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, Model, check
 from weaklink.checker.lookup import jepsen_workload_names
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.cli import app, main
+from weaklink.harness.cli import main
+from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import dump_jsonl
 from weaklink.harness.history.op import fail, invoke, ok as answer
@@ -228,7 +229,7 @@ def test_every_model_is_in_the_document_and_the_help() -> None:
     cells = re.findall(r"^\| (`[^|]+`) \|", (DOCS_DIR / "reference/models.md").read_text(), re.M)
     rows = {name for cell in cells for name in re.findall("`(.+?)`", cell)}
     assert rows == {*MODELS, *jepsen_workload_names(), "list-append"}
-    model = next(param for param in app.check.params if param.name == "model")
+    model = next(param for param in inspecting.check.params if param.name == "model")
     assert set(re.findall(r"[a-z-]+", model.help)) >= set(MODELS)
 
 

@@ -13,7 +13,8 @@ from weaklink.checker.lookup import list_model_names
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.base.synonyms import SYNONYMS
-from weaklink.harness.cli.app import app, maelstrom_app
+from weaklink.harness.cli.app import app
+from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.plans.plan_schema import format_plan_schema

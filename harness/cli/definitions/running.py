@@ -1,0 +1,209 @@
+"""Define the commands that run plans and clusters."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from weaklink.harness.cli.definitions.shared import (
+    accept_gap_option,
+    dask_scheduler_option,
+    define_command,
+    driver_option,
+    hosts_option,
+    jobs_option,
+    json_option,
+    junit_xml_option,
+    plans_argument,
+    results_dir_option,
+    run_argument,
+    seed_option,
+    set_option,
+    shard_option,
+    time_limit_option,
+)
+from weaklink.harness.cli.help_format import (
+    argument,
+)
+from weaklink.harness.cli.reported_command import ReportedCommand
+
+
+@define_command(
+    "weaklink run demo-craq",
+    "weaklink run shop.yaml --smoke",
+    "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
+    cls=ReportedCommand,
+)
+@plans_argument
+@driver_option
+@hosts_option
+@seed_option
+@time_limit_option
+@click.option(
+    "--test-count",
+    type=int,
+    metavar="INTEGER",
+    help="Number of runs of each plan, with consecutive seeds. Default: from the plan.",
+)
+@set_option
+@accept_gap_option
+@jobs_option
+@shard_option
+@dask_scheduler_option
+@results_dir_option
+@click.option(
+    "--plot",
+    is_flag=True,
+    help="Plot every run. Default: with --test-count, only runs with an anomaly.",
+)
+@click.option(
+    "--smoke",
+    is_flag=True,
+    help="Perform each operation and evaluate each property once, without faults, and print each "
+    "request, its response and its classification. Nothing is saved.",
+)
+@json_option
+@junit_xml_option
+def run(
+    plans: tuple[str, ...],
+    driver: str | None,
+    hosts: str | None,
+    seed: int | None,
+    time_limit: str | None,
+    test_count: int | None,
+    set_: tuple[str, ...],
+    accept_gap: tuple[str, ...],
+    jobs: int | None,
+    shard: str,
+    dask_scheduler: str,
+    results_dir: Path,
+    plot: bool,
+    smoke: bool,
+    json: bool,
+    junit_xml: Path | None,
+) -> int:
+    """Run test plans and check the results.
+
+    Each run starts the system, applies the workload and the faults, and checks the recorded
+    history. A run passes if its verdicts match the plan's expectations.
+    """
+    from weaklink.harness.cli.commands import run as commands
+    from weaklink.harness.runner.executors.execution import ExecutorConfig
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+
+    overrides = PlanOverrides(
+        driver,
+        seed,
+        time_limit,
+        test_count,
+        set_,
+        results_dir,
+        hosts,
+        plot=plot,
+        accept_gaps=accept_gap,
+    )
+    if smoke:
+        from weaklink.harness.cli.commands.smoke import run_smoke_tests
+
+        unused = {
+            "--time-limit": time_limit,
+            "--test-count": test_count,
+            "--shard": shard,
+            "--dask-scheduler": dask_scheduler,
+            "--plot": plot,
+            "--junit-xml": junit_xml,
+        }
+        for flag, value in unused.items():
+            if value:
+                raise click.UsageError(f"{flag} does not apply to --smoke")
+        return run_smoke_tests(plans, overrides, as_json=json)
+    return commands.run_plans(
+        plans,
+        overrides,
+        as_json=json,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    )
+
+
+@define_command("weaklink demo", "weaklink demo redis-failover")
+@argument(
+    "name",
+    default="",
+    metavar="[NAME]",
+    help="The name of a demo or a database. Omit it to list all demos.",
+)
+@results_dir_option
+def demo(name: str, results_dir: Path) -> int:
+    """Reproduce a known anomaly in a real database.
+
+    Missing dependencies are listed and then installed.
+    """
+    from weaklink.harness.cli.commands import demo as commands
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+
+    return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
+
+
+@define_command("weaklink replay latest", "weaklink replay latest --debug n1 --at 9.1s")
+@run_argument
+@click.option(
+    "--results-dir",
+    type=Path,
+    metavar="DIRECTORY",
+    help="Directory for the new run. Default: the results directory that contains the "
+    "original run, or else `results`.",
+)
+@click.option(
+    "--debug", default="", metavar="NODE", help="Stop this node's program in the pdb debugger."
+)
+@click.option(
+    "--at", default="0s", metavar="TIME", help="Time at which --debug stops, such as 9.1s."
+)
+def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
+    """Repeat a saved run with the same plan and seed.
+
+    A simulated run is deterministic, so its replay must produce the same history.
+    """
+    from weaklink.harness.cli.commands import run as commands
+
+    return commands.replay_run(run, results_dir, debug, at)
+
+
+@define_command("weaklink shell raft --nodes 5", "weaklink shell zookeeper --listen")
+@argument(
+    "system",
+    metavar="SYSTEM|PLAN",
+    help="A system from `weaklink list`, such as raft or etcd, or a plan that defines one.",
+)
+@click.option(
+    "--nodes", type=int, metavar="INTEGER", help="Number of nodes. Default: from the plan, or 3."
+)
+@click.option(
+    "--set",
+    "set_",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Override a system option, such as system.session_timeout=5s. Repeatable.",
+)
+@hosts_option
+@click.option(
+    "--listen",
+    is_flag=True,
+    help="Let ZooKeeper clients connect to the bundled zookeeper, and print its connection string.",
+)
+def shell(
+    system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | None, listen: bool
+) -> int:
+    """Start a cluster and control it interactively.
+
+    Read and write data, kill nodes, and partition the network. Commands can also be piped to
+    standard input. The cluster and its data are removed when the shell exits.
+    """
+    from weaklink.harness.cli.terminal import ShellTerminal
+    from weaklink.harness.cluster.shell import run_shell
+
+    return run_shell(
+        system, ShellTerminal, node_count=nodes, set_options=set_, hosts=hosts, listen=listen
+    )
