@@ -30,7 +30,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import assemble_test
-from weaklink.harness.runner.run import OpRecorder
+from weaklink.harness.runner.driving import OpRecorder
 from weaklink.harness.store.recorded_steps import ValueFormatter
 from weaklink.harness.store.recording import MessageOutcome, MessageRecord, Recording
 

@@ -13,7 +13,7 @@ from weaklink.harness.runner.plans.maelstrom_plan import (
     plan_from_flags,
 )
 from weaklink.harness.runner.publishing.reports import write_reports
-from weaklink.harness.runner.run import preload_plotting
+from weaklink.harness.runner.saving import preload_plotting
 
 
 def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:

@@ -28,9 +28,9 @@ from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
+from weaklink.harness.runner.checking.run_checks import checkers_for_partial_run
 from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
-from weaklink.harness.runner.run import checkers_for_partial_run
 from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import StoredRun, load_run, require_current_format

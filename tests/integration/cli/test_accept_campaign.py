@@ -50,7 +50,8 @@ def checks(
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *args, **kwargs: [])
     results = {"data": make_violation("old")}
     monkeypatch.setattr(
-        "weaklink.harness.runner.run._driver_check_results", lambda *_: dict(results)
+        "weaklink.harness.runner.checking.run_checks._driver_check_results",
+        lambda *_: dict(results),
     )
     Path("a.yaml").write_text(PLAN)
     Path("b.yaml").write_text(PLAN)
@@ -145,7 +146,8 @@ def test_accepted_failure_is_retried_last_with_the_reason_from_its_own_plan(
     fail_and_accept()
     results = iter([{}, {"data": make_violation("old")}])
     monkeypatch.setattr(
-        "weaklink.harness.runner.run._driver_check_results", lambda *_: next(results, {})
+        "weaklink.harness.runner.checking.run_checks._driver_check_results",
+        lambda *_: next(results, {}),
     )
     result = weaklink.chaos("b.yaml", max_time="1ms", jobs=1)
     assert [(run.plan, run.accepted_reason) for run in result.runs] == [("b", ""), ("a", "Issue 7")]

@@ -26,7 +26,7 @@ def test_aborted_run_reports_its_own_directory_despite_later_run(
         create_run_directory(tmp_path, replace(plan, name="another"), datetime.now(UTC), "")
         raise error
 
-    monkeypatch.setattr("weaklink.harness.runner.run._drive_test", drive)
+    monkeypatch.setattr("weaklink.harness.runner.driving._drive_test", drive)
     try:
         output = str(
             run_catching_errors(plan, RunOptions(results_dir=tmp_path, command="")).directory
@@ -37,7 +37,7 @@ def test_aborted_run_reports_its_own_directory_despite_later_run(
 
 
 def test_aborted_run_has_a_failure_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.run._drive_test", lambda *_: {}["nothing"])
+    monkeypatch.setattr("weaklink.harness.runner.driving._drive_test", lambda *_: {}["nothing"])
     run_dir = run_catching_errors(
         load_plan(find_bundled_plan("toy-split-brain")),
         RunOptions(results_dir=tmp_path, command=""),

@@ -26,7 +26,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.report.anomaly_files import OUTPUT_SUFFIXES
-from weaklink.harness.runner.run import disk_full_error
+from weaklink.harness.runner.driving import disk_full_error
 from weaklink.harness.store.run_directory import (
     FORMAT_VERSION,
     MAX_BYTES_BY_FILE,

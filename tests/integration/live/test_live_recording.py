@@ -236,7 +236,7 @@ def captures(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
         return drive(driver, config, *args)
 
     monkeypatch.setattr(LiveDriver, "drive", spy)
-    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
     return directories
 
 

@@ -86,7 +86,7 @@ def run_without_report(
     plan: Plan, retention: Retention = Retention.HISTORIES, mutation: Mutation | None = None
 ) -> RunResult:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+        patch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
         return run_plan(
             plan, RunOptions(results_dir=Path("results"), retention=retention, hook=mutation)
         )
@@ -242,7 +242,7 @@ def test_secret_reaches_the_program_but_is_never_saved(monkeypatch: pytest.Monke
 def test_program_sees_the_same_paths_in_any_results_directory(
     launcher: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
     on_start = "print(sys.argv, os.getcwd(), os.path.realpath(file), os.environ, flush=True)"
     command = [*launcher, sys.executable, "store.py", "{client}", "{data}"]
     plan = make_store_plan(on_start, system={"command": command}, time_limit="100ms")
@@ -256,7 +256,7 @@ def test_program_sees_the_same_paths_in_any_results_directory(
 
 
 def test_crash_is_replayed_and_names_the_real_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
     plan = make_store_plan(on_request="os._exit(os.write(1, b'bye'))", time_limit="300ms")
     result = run_plan(plan, RunOptions(results_dir=Path("results"), replay_failure=True))
     assert result.replay and result.replay.status == "identical"

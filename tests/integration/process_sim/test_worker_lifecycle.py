@@ -58,7 +58,7 @@ def run_with_worker(
     path = tmp_path / "plan.yaml"
     path.write_text(yaml.safe_dump(plan))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+        patch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
         return run_plan(build.load_built_plan(path).plan, RunOptions(results_dir=tmp_path / "runs"))
 
 

@@ -22,7 +22,7 @@ OPERATIONS = {
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
 
 
 def run_store(**options: Any) -> RunResult:

@@ -15,7 +15,7 @@ from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, invoke,
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import dump_plan
-from weaklink.harness.runner.run import OpRecorder
+from weaklink.harness.runner.driving import OpRecorder
 
 TOKEN = 'sk/9Xq"7-live'
 LEAKY_PROGRAM = """

@@ -21,7 +21,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import run
+from weaklink.harness.runner import run, saving
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import recording_builder
@@ -49,7 +49,7 @@ STALE_READS = {
 
 @pytest.fixture(autouse=True)
 def record_little(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(run, "_render_report", lambda *_, **__: [])
+    monkeypatch.setattr(saving, "_render_report", lambda *_, **__: [])
     monkeypatch.setattr(tracer, "TRACED_EVENTS", 1000)
 
 
@@ -210,7 +210,7 @@ def test_recording_continues_until_the_run_noticed_a_violated_invariant(
 def test_runs_that_pass_or_are_not_kept_are_not_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(run, "_prepare_replay", lambda _: pytest.fail("the run was replayed"))
+    monkeypatch.setattr(saving, "_prepare_replay", lambda _: pytest.fail("the run was replayed"))
     run.run_plan(load_plan({**SHORT_PLAN, "system": "raft"}), RunOptions(results_dir=tmp_path))
     options = RunOptions(results_dir=tmp_path, retention=Retention.FAILURES_AND_UNKNOWNS)
     assert run.run_plan(load_plan({**SHORT_PLAN, **STALE_READS}), options).has_anomaly

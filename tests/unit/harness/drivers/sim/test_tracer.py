@@ -12,7 +12,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.drivers.sim.tracer import sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.runner import run
+from weaklink.harness.runner import run, saving
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
@@ -49,7 +49,7 @@ def load_trace_steps(result: RunResult) -> tuple[TraceStep, ...]:
 
 @pytest.fixture
 def no_plots(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(run, "_render_report", lambda *_, **__: [])
+    monkeypatch.setattr(saving, "_render_report", lambda *_, **__: [])
 
 
 def test_lost_vote_is_traced_from_the_request_to_the_restart(

@@ -14,7 +14,7 @@ from weaklink.harness.runner.checking.accepted_failures import (
     mark_accepted_checks,
     put_new_finding_first,
 )
-from weaklink.harness.runner.run import run_signature
+from weaklink.harness.runner.checking.run_summary import run_signature
 from weaklink.harness.store.run_result import (
     CheckOutcome,
     compare_with_expected,

@@ -15,8 +15,10 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.cli.summary import format_run_summary
-from weaklink.harness.runner import run
+from weaklink.harness.runner import driving, run
 from weaklink.harness.runner.building import build
+from weaklink.harness.runner.checking import run_summary
+from weaklink.harness.runner.reproduction import failure_replay
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.replay_result import ReplayStatus, find_first_difference
 from weaklink.harness.store.run_result import RunResult
@@ -73,16 +75,17 @@ def test_same_failure_with_another_history_names_the_likely_causes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     crash_leaders(monkeypatch, True, True)
-    build_test = run._build_test
+    build_test = driving.build_test
     seeds = count()
 
     def build_with_new_seed(*args: Any) -> build.RunnableTest:
         test = build_test(*args)
         return replace(test, driver_config=replace(test.driver_config, seed=next(seeds)))
 
-    monkeypatch.setattr(run, "_build_test", build_with_new_seed)
+    monkeypatch.setattr(run, "build_test", build_with_new_seed)
+    monkeypatch.setattr(failure_replay, "build_test", build_with_new_seed)
     notes = [RunNote(NoteCode.NATIVE_THREADS, ""), RunNote(NoteCode.NO_MAJORITY, "")]
-    monkeypatch.setattr(run, "_collect_notes", lambda *_: notes)
+    monkeypatch.setattr(run_summary, "_collect_notes", lambda *_: notes)
     replay = run_raft().replay
     assert replay and replay.status is ReplayStatus.SAME_FAILURE and replay.first_difference
     assert replay.likely_causes == (NoteCode.NATIVE_THREADS,)
@@ -90,7 +93,7 @@ def test_same_failure_with_another_history_names_the_likely_causes(
 
 def test_replay_that_runs_out_of_time_keeps_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     crash_leaders(monkeypatch, True, True)
-    monkeypatch.setattr(run, "run_timeout", lambda plan: 0)
+    monkeypatch.setattr(failure_replay, "run_timeout", lambda plan: 0)
     result = run_raft()
     assert result.exit_code == EXIT_FAILED
     assert result.replay and result.replay.status is ReplayStatus.INCOMPLETE

@@ -1,0 +1,125 @@
+"""Select the checkers that apply to a finished run, and start them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from weaklink.checker.run import node_reports
+from weaklink.checker.run.convergence import ConvergenceChecker
+from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.harness.contracts.checker import (
+    Checker,
+    CheckResult,
+    Verdict,
+)
+from weaklink.harness.contracts.driver import (
+    DriverResult,
+)
+from weaklink.harness.contracts.driver_kind import DriverCapabilities
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.runner.checking import run_gaps
+from weaklink.harness.runner.checking.check_suite import CheckSuite
+from weaklink.harness.runner.driving import (
+    FinishedRun,
+    has_forbidden_patterns,
+)
+from weaklink.harness.store.error_findings import (
+    error_to_finding,
+    summarize_errors,
+    violation_to_finding,
+)
+from weaklink.harness.store.run_result import (
+    END_OF_RUN_CHECKS,
+    EVIDENCE_CHECK,
+)
+
+
+def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:
+    """Run all applicable checkers up to their verdicts.
+
+    Returns:
+        The suite of checkers, and the results that need no checker, by name. Those are the driver's
+            own checks, the run's gaps, and an unknown result for each check that the plan expects
+            to fail but that did not run.
+    """
+    checkers = _select_checkers(run)
+    check_results = _driver_check_results(run.driver_result, run.test.capabilities)
+    for name, verdict in run.plan.expect.items():
+        has_run = name in checkers or name in check_results
+        if not has_run and verdict != Verdict.VALID and run.is_complete:
+            reason = node_reports.NO_DATA_REASONS.get(
+                name, f"the {run.test.driver.kind} driver does not perform this check"
+            )
+            check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
+    suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
+    gaps = _find_gaps(run, suite, {*checkers, *check_results})
+    return suite, check_results | run_gaps.report_gaps(gaps)
+
+
+def _select_checkers(run: FinishedRun) -> Mapping[str, Checker]:
+    checkers = run.test.checkers if run.is_complete else checkers_for_partial_run(run.test.checkers)
+    if run.lacks_node_states:
+        checkers = {
+            name: checker
+            for name, checker in checkers.items()
+            if not isinstance(checker, ConvergenceChecker)
+        }
+    return node_reports.add_node_report_checkers(
+        checkers, run.history, has_patterns=has_forbidden_patterns(run.test)
+    )
+
+
+def _find_gaps(run: FinishedRun, suite: CheckSuite, performed_checks: set[str]) -> list[Gap]:
+    """Return what the run should have checked, but did not."""
+    gaps = list(run_gaps.find_unchecked_reads(run.plan, run.history))
+    if run.is_complete:
+        # A sweep lists an unused stub in its coverage table.
+        excused = GapCode.STUB_NOT_CALLED if run.plan.sweep_session else None
+        gaps += (gap for gap in run.driver_result.gaps if gap.code is not excused)
+        gaps += run_gaps.find_skipped_checks(run.plan, performed_checks)
+    elif run.driver_result.stop_reason:
+        gaps.append(run_gaps.make_abandoned_gap(run.driver_result.stop_reason))
+    elif run.alarm and all(check.verdict != Verdict.INVALID for check in suite.results.values()):
+        gaps.append(run_gaps.make_unfinished_gap("`stop_on` ended the run without a violation"))
+    return gaps
+
+
+def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
+    """Return the checkers that apply to a run that ended early or had an infrastructure error.
+
+    Such a run need not have applied all its faults, performed all its operations, converged or
+    recovered.
+    """
+    applicable = {
+        name: checker
+        for name, checker in checkers.items()
+        if name not in END_OF_RUN_CHECKS and name != EVIDENCE_CHECK
+    }
+    return applicable | {"faults-applied": FaultsAppliedChecker()}
+
+
+def _driver_check_results(
+    driver_result: DriverResult, capabilities: DriverCapabilities
+) -> dict[str, CheckResult]:
+    """Convert the failures that the driver itself detected into check results, by check name.
+
+    Simulated state machines have `invariants` and `liveness`. Processes have `node-crashes`.
+    """
+    if driver_result.violation is not None:
+        return {"invariants": CheckResult.invalid(violation_to_finding(driver_result.violation))}
+    if not capabilities.runs_processes:
+        data = {"checked": driver_result.metrics.get("invariants_checked", 0)}
+        results = {"invariants": CheckResult(Verdict.VALID, data=data)}
+        if driver_result.liveness is not None:
+            results["liveness"] = driver_result.liveness
+        return results
+    errors = driver_result.node_failures or driver_result.infrastructure_errors
+    if not errors:
+        return {"node-crashes": CheckResult(Verdict.VALID)}
+    verdict = Verdict.INVALID if driver_result.node_failures else Verdict.UNKNOWN
+    first_by_message = {error.message: error for error in reversed(errors)}
+    findings = tuple(
+        error_to_finding(error) for error in errors if first_by_message[error.message] is error
+    )
+    return {"node-crashes": CheckResult(verdict, summarize_errors(errors), findings=findings)}
