@@ -21,6 +21,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.election import RaftElection
+from weaklink.systems.raft.follower import RaftFollower
+from weaklink.systems.raft.identity import FOUNDER, RaftIdentity
+from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import (
     AppendEntries,
     HardState,
@@ -28,16 +32,9 @@ from weaklink.systems.raft.message import (
     RequestVote,
     SnapshotRecord,
 )
-from weaklink.systems.raft.raft import (
-    FOUNDER,
-    RaftElection,
-    RaftFollower,
-    RaftIdentity,
-    RaftLeader,
-    RaftNode,
-    RaftReconfigurator,
-    RaftTimeouts,
-)
+from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.reconfiguration import RaftReconfigurator
+from weaklink.systems.raft.timing import RaftTimeouts
 
 
 def patch_raft(mixin: type[Any] | None = None, **component_types: type[Any]) -> SystemPatch:

@@ -17,6 +17,7 @@ from bench.bugs.inject import (
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
+from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.kv_state_machine import (
     APPEND,
     READ,
@@ -30,8 +31,10 @@ from weaklink.systems.raft.kv_state_machine import (
     Txn,
 )
 from weaklink.systems.raft.kv_store import KvReplica, KvWrite
+from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import RaftEntry, RequestVote, RequestVoteReply
-from weaklink.systems.raft.raft import LeaderLease, RaftElection, RaftLeader, RaftNode
+from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.reads import LeaderLease
 
 
 def patch_lease(lease_class: type[LeaderLease]) -> SystemPatch:

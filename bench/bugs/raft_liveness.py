@@ -9,7 +9,9 @@ from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.raft import FollowerProgress, RaftLeader, RaftReconfigurator
+from weaklink.systems.raft.leader import RaftLeader
+from weaklink.systems.raft.progress import FollowerProgress
+from weaklink.systems.raft.reconfiguration import RaftReconfigurator, ReconfiguringLeader
 
 
 class IgnoresSilentMajority(RaftLeader[Any]):
@@ -24,7 +26,7 @@ class IgnoresSilentMajority(RaftLeader[Any]):
 class PromotesOnlyAddedNodes(RaftReconfigurator):
     """Promotes a learner only on request, so a node that lost its disk never votes again."""
 
-    def __init__(self, leader: RaftLeader[Any], now: Nanos) -> None:
+    def __init__(self, leader: ReconfiguringLeader, now: Nanos) -> None:
         super().__init__(leader, now)
         self._requested: set[NodeId] = set()
 

@@ -20,6 +20,8 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import WalRecord
 from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.election import RaftElection
+from weaklink.systems.raft.follower import RaftFollower
 from weaklink.systems.raft.kv_state_machine import (
     AppliedRequest,
     KvCommand,
@@ -28,6 +30,7 @@ from weaklink.systems.raft.kv_state_machine import (
     Put,
 )
 from weaklink.systems.raft.kv_store import KvReplica
+from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import (
     AppendAccepted,
     AppendRejected,
@@ -39,18 +42,11 @@ from weaklink.systems.raft.message import (
     RequestVoteReply,
     SnapshotRecord,
 )
-from weaklink.systems.raft.raft import (
-    CANDIDATE,
-    FollowerProgress,
-    LeaderLease,
-    PendingReadIndex,
-    RaftElection,
-    RaftFollower,
-    RaftLeader,
-    RaftNode,
-    ReadIndexQueue,
-)
+from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.progress import FollowerProgress
+from weaklink.systems.raft.reads import LeaderLease, PendingReadIndex, ReadIndexQueue
 from weaklink.systems.raft.replicated_service import ReplicatedService
+from weaklink.systems.raft.roles import CANDIDATE, RaftContext
 
 
 class LeaseWithoutMargin(LeaderLease):
@@ -125,7 +121,7 @@ class ReadJoinsRunningRound(ReadIndexQueue):
 class RoundJoiningLeader(RaftLeader[Any]):
     """A leader that uses `ReadJoinsRunningRound`."""
 
-    def __init__(self, raft: RaftNode[Any], now: Nanos) -> None:
+    def __init__(self, raft: RaftContext[Any], now: Nanos) -> None:
         super().__init__(raft, now)
         self._reads = ReadJoinsRunningRound()
 

@@ -9,8 +9,9 @@ from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.identity import RaftIdentity
+from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import EnrollReply
-from weaklink.systems.raft.raft import RaftIdentity, RaftLeader
 from weaklink.systems.zookeeper.message import ForwardedConnect, ForwardedWrite
 from weaklink.systems.zookeeper.server import ZooKeeperServer
 

@@ -15,8 +15,9 @@ from bench.bugs.zookeeper import patch_client_link
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.op import fail
+from weaklink.systems.raft.election import RaftElection
+from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import position_to_index
-from weaklink.systems.raft.raft import RaftElection, RaftLeader
 from weaklink.systems.zookeeper.client import SessionLink, ZkSessionClient
 from weaklink.systems.zookeeper.message import ConnectRequest, ForwardedWrite, SessionTxn
 from weaklink.systems.zookeeper.server import LeaderSessionTracker, ZooKeeperServer

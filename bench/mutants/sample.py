@@ -42,8 +42,12 @@ class ProtocolMutant(Struct, frozen=True):
 
     def build_sources(self, checkout: Path) -> dict[str, str]:
         """Return the mutated source by module name. Raise KeyError if the edit is out of date."""
-        source = (checkout / "systems" / self.system / f"{self.module}.py").read_text()
-        return {f"weaklink.systems.{self.system}.{self.module}": apply_edit(source, self.edit)}
+        package = checkout / "systems" / self.system
+        path = package / f"{self.module}.py"
+        if self.system == "raft" and not path.exists():
+            path = package / "raft.py"  # An older checkout has the whole algorithm in this module.
+        source = apply_edit(path.read_text(), self.edit)
+        return {f"weaklink.systems.{self.system}.{path.stem}": source}
 
 
 def load_sample() -> list[ProtocolMutant]:

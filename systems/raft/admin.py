@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.systems.raft.message import RaftAdminRequest, make_position
-from weaklink.systems.raft.raft import RaftNode
+from weaklink.systems.raft.node import RaftNode
 
 _LEADERSHIP = ""  # What all transfers change. No node has this name.
 

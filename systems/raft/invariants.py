@@ -14,9 +14,10 @@ from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import RaftConfiguration
-from weaklink.systems.raft.raft import FOLLOWER, RaftNode
+from weaklink.systems.raft.node import RaftNode
 from weaklink.systems.raft.read_invariants import RaftReadInvariants
 from weaklink.systems.raft.replicated_service import ReplicatedService
+from weaklink.systems.raft.roles import FOLLOWER
 
 # The number of trailing entries to check again, because they may have been replaced.
 _RECHECKED_ENTRIES = 50

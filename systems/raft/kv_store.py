@@ -77,8 +77,8 @@ from weaklink.systems.raft.message import (
     raft_message_union,
     raft_record_union,
 )
-from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.raft.replicated_service import LogRetention, ReplicatedService
+from weaklink.systems.raft.timing import RaftTimeouts
 from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 
 RAFT_ADMIN_OPERATIONS = frozenset({"add-node", "remove-node", "transfer"})

@@ -15,8 +15,9 @@ from weaklink.harness.contracts.fault_tolerance import ClusterHealth
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import RaftConfiguration
-from weaklink.systems.raft.raft import RaftNode, RaftTimeouts
+from weaklink.systems.raft.node import RaftNode
 from weaklink.systems.raft.replicated_service import ReplicatedService
+from weaklink.systems.raft.timing import RaftTimeouts
 
 # Two for the old leader to step down, two for its followers to notice, and twelve for about eight
 # elections, since votes may be split.

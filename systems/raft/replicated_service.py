@@ -36,7 +36,8 @@ from weaklink.systems.raft.message import (
     RaftEntry,
     make_position,
 )
-from weaklink.systems.raft.raft import RaftNode, RaftTimeouts
+from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.timing import RaftTimeouts
 
 SNAPSHOT_TIMER = "snapshot"  # Paces the serialization of chunks.
 SNAPSHOT_CHUNK_INTERVAL = 1 * MS

@@ -75,8 +75,8 @@ from weaklink.systems.raft.kv_store import (
 )
 from weaklink.systems.raft.liveness import RaftLiveness
 from weaklink.systems.raft.message import raft_message_union, raft_record_union
-from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.raft.replicated_service import LogRetention
+from weaklink.systems.raft.timing import RaftTimeouts
 from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 from weaklink.systems.zookeeper.client import ZkSessionClient
 from weaklink.systems.zookeeper.data_tree import DEFAULT_MAX_TREE_BYTES

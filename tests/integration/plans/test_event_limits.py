@@ -22,7 +22,7 @@ from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
-from weaklink.systems.raft.raft import RaftElection
+from weaklink.systems.raft.election import RaftElection
 
 PARTITION = {"fault": "partition", "targets": "leader", "at": "1s", "duration": "1h"}
 PLAN = {

@@ -11,6 +11,7 @@ from tests.support.builders.raft_network import RaftTestCluster
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.contracts.state_machine import WalRecord
+from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.invariants import RaftInvariants
 from weaklink.systems.raft.kv_state_machine import KvStateMachine, Put
 from weaklink.systems.raft.kv_store import KvReplica
@@ -27,7 +28,7 @@ from weaklink.systems.raft.message import (
     RequestVoteReply,
     make_position,
 )
-from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER
+from weaklink.systems.raft.timing import ELECTION_TIMER
 
 MEMBERS = ("n1", "n2", "n3")
 BIRTH_RECORD = IdentityRecord(1, FOUNDER)

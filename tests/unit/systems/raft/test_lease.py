@@ -7,6 +7,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.state_machine import Send
+from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.kv_store import RaftOptions, RaftStore
 from weaklink.systems.raft.message import (
     AppendAccepted,
@@ -20,7 +21,8 @@ from weaklink.systems.raft.message import (
     TimeoutNow,
     position_to_index,
 )
-from weaklink.systems.raft.raft import FOUNDER, RaftNode, RaftTimeouts
+from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.timing import RaftTimeouts
 
 ELECTION_TIMEOUT = 300 * MS
 TIMING = RaftTimeouts(ELECTION_TIMEOUT, 60 * MS, lease=200 * MS)

@@ -12,6 +12,7 @@ from tests.support.builders.raft_network import RaftTestCluster, state_digests
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.systems.raft.identity import FOUNDER, JOINER, UNENROLLED
 from weaklink.systems.raft.kv_state_machine import KvGet, KvResult, Put
 from weaklink.systems.raft.kv_store import KvWrite
 from weaklink.systems.raft.message import (
@@ -20,7 +21,6 @@ from weaklink.systems.raft.message import (
     PeerIdentityRecord,
     RequestVote,
 )
-from weaklink.systems.raft.raft import FOUNDER, JOINER, UNENROLLED
 
 
 def identity_kinds(net: RaftTestCluster) -> dict[str, str]:

@@ -18,7 +18,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.raft.kv_state_machine import KvGet, KvResult
 from weaklink.systems.raft.message import Enroll
-from weaklink.systems.raft.raft import ELECTION_TIMER
+from weaklink.systems.raft.timing import ELECTION_TIMER
 
 
 def test_spare_node_does_not_take_part_until_it_is_added() -> None:

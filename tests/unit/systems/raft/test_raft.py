@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.state_machine import Persist, ReportState, Send, SetTimer, WalRecord
+from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.message import (
     AppendAccepted,
     AppendEntries,
@@ -26,7 +27,8 @@ from weaklink.systems.raft.message import (
     RequestVoteReply,
     make_position,
 )
-from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER, HEARTBEAT_TIMER, RaftNode
+from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.timing import ELECTION_TIMER, HEARTBEAT_TIMER
 
 MEMBERS = ("n1", "n2", "n3")
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.state_machine import Persist, Send, WalRecord
+from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.kv_state_machine import (
     MAX_CACHED_RESULTS,
     AppliedRequest,
@@ -31,7 +32,7 @@ from weaklink.systems.raft.message import (
     RequestVoteReply,
     make_position,
 )
-from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER
+from weaklink.systems.raft.timing import ELECTION_TIMER
 
 MEMBERS = ("n1", "n2", "n3")
 NOW = 1_000 * MS

@@ -14,6 +14,7 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.state_machine import Send
+from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.message import (
     AppendEntries,
     IdentityRecord,
@@ -23,7 +24,7 @@ from weaklink.systems.raft.message import (
     ReadIndexReply,
     make_position,
 )
-from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER
+from weaklink.systems.raft.timing import ELECTION_TIMER
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     ConnectRequest,

@@ -36,7 +36,7 @@ from weaklink.harness.store.recording import (
 from weaklink.harness.store.recording_focus import is_in_windows
 from weaklink.systems.raft.kv_state_machine import Put
 from weaklink.systems.raft.kv_store import KvReplica, RaftStore
-from weaklink.systems.raft.raft import RaftNode
+from weaklink.systems.raft.node import RaftNode
 
 STALE_READS = {
     "system": "zookeeper",

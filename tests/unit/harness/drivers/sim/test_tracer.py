@@ -19,7 +19,7 @@ from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
 from weaklink.harness.store.run_directory import find_first_plot
 from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.kv_state_machine import KvStateMachine
-from weaklink.systems.raft.raft import RaftNode
+from weaklink.systems.raft.node import RaftNode
 
 RESTART_ALL = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
 LOST_VOTE_PLAN = {

@@ -22,7 +22,7 @@ from weaklink.harness.runner.reproduction import failure_replay
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.replay_result import ReplayStatus, find_first_difference
 from weaklink.harness.store.run_result import RunResult
-from weaklink.systems.raft.raft import RaftNode
+from weaklink.systems.raft.node import RaftNode
 
 PLAN = {"system": "raft", "workload": "register", "time_limit": "1s", "recovery_time": "0s"}
 REPLAYING = RunOptions(replay_failure=True)
