@@ -332,7 +332,9 @@ class SimDisk:
             self._apply(effect)
         lost = sum(not isinstance(effect, CompactWal) for effect in written[kept:])
         self.unsynced.clear()
-        return {"lost": lost, **({"torn": 1} if is_torn else {})}
+        if is_torn:
+            return {"lost": lost, "torn": 1}
+        return {"lost": lost}
 
     def _apply(self, effect: DiskWrite) -> None:
         """Make one write durable. A snapshot or compaction replaces all earlier records."""

@@ -59,21 +59,23 @@ def describe_conflict(left: StateSample, right: StateSample, formatter: ValueFor
     """Name the first keys at which two states differ, or return "" if they were too large."""
     if not (left.content and right.content):
         return ""
-    states = [
-        flatten_state(formatter.redact(msgspec.json.decode(sample.content)))
-        for sample in (left, right)
-    ]
+    left_state = flatten_state(formatter.redact(msgspec.json.decode(left.content)))
+    right_state = flatten_state(formatter.redact(msgspec.json.decode(right.content)))
+
     differences: list[str] = []
-    for key in states[0] | states[1]:
-        values = [state.get(key, "absent") for state in states]
-        if values[0] != values[1] and len(differences) < MAX_DIFFERENCES:
-            texts = [formatter.format(value, 60) for value in values]
-            if texts[0] == texts[1]:  # The difference is in a part that was shortened.
-                differences.append(f"key {key} differs")
-            else:
-                differences.append(
-                    f"key {key} is {texts[0]} on {left.node} and {texts[1]} on {right.node}"
-                )
+    for key in left_state | right_state:
+        left_value = left_state.get(key, "absent")
+        right_value = right_state.get(key, "absent")
+        if left_value == right_value or len(differences) >= MAX_DIFFERENCES:
+            continue
+        left_text = formatter.format(left_value, 60)
+        right_text = formatter.format(right_value, 60)
+        if left_text == right_text:  # The difference is in a part that was shortened.
+            differences.append(f"key {key} differs")
+        else:
+            differences.append(
+                f"key {key} is {left_text} on {left.node} and {right_text} on {right.node}"
+            )
     return "; ".join(differences)
 
 
@@ -107,11 +109,15 @@ def find_departure(
         holders.setdefault(sample.state, set()).add(sample.node)
     departures = []
     for last in conflict:
-        own = [s for s in samples if s.node == last.node and s.time <= last.time]
+        own = [
+            sample for sample in samples if sample.node == last.node and sample.time <= last.time
+        ]
         departure = None
         for sample in reversed(own):
             if len(holders[sample.state]) > 1:
                 break
-            departure = sample if sample.step is not None else departure
-        departures += [departure] if departure else []
+            if sample.step is not None:
+                departure = sample
+        if departure:
+            departures.append(departure)
     return departures[0] if len(departures) == 1 else conflict[1]

@@ -253,10 +253,10 @@ class SimRun:
         for frame, _ in walk_tb(error.__traceback__):
             if not str(frame.f_globals.get("__name__")).startswith(_DRIVER_MODULES):
                 receiver = next(iter(frame.f_locals.values()), None)  # A method's `self`.
-                machines = ((name, node.state_machine) for name, node in self.cluster.nodes.items())
-                return next(
-                    (name for name, machine in machines if machine and machine is receiver), None
-                )
+                for name, node in self.cluster.nodes.items():
+                    if node.state_machine and node.state_machine is receiver:
+                        return name
+                return None
         return None
 
     def _loop(self, on_status: Callable[[DriverStatus], None]) -> None:
@@ -273,7 +273,8 @@ class SimRun:
         check_interval = self._options.check_every
         check_at = check_interval
         status_at = 0
-        last_advance = (sim.now, 0)  # When time last advanced, and the event count then.
+        last_time = sim.now
+        events_at_last_advance = 0
         while True:
             sim.run(min(check_at, self._event_limit) - sim.event_count, commands)
             if commands and self._execute_commands():
@@ -281,14 +282,17 @@ class SimRun:
             if sim.event_count >= self._event_limit and self._handle_event_limit():
                 return
             assert sim.queue, "the event queue is empty, but the interpreter has not stopped"
-            if sim.now != last_advance[0]:
-                last_advance = (sim.now, sim.event_count)
-            elif sim.event_count - last_advance[1] > _LIVELOCK_EVENTS:
+
+            if sim.now != last_time:
+                last_time = sim.now
+                events_at_last_advance = sim.event_count
+            elif sim.event_count - events_at_last_advance > _LIVELOCK_EVENTS:
                 raise InvariantViolationError(
                     "livelock: simulated time does not advance, because "
                     f"{sim.describe_next_event()} keeps recurring",
                     code=ErrorCode.TIMER_LIVELOCK,
                 )
+
             if sim.event_count >= check_at:
                 self.check_invariants()
                 check_at = sim.event_count + check_interval

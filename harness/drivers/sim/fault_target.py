@@ -67,20 +67,22 @@ class SimCluster:
         sim.on_report = self._on_state_report
         sim.on_disk_full = self._on_disk_full
         sim.triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
+
         self._true_clock = SimClock(HOUR if has_clock_faults(config.nemesis) else 0)
         clock_rng = random_stream(config.seed, "clocks")
-        for node in self.nodes.values() if options.clock_drift or self._true_clock.offset else ():
-            drift = options.clock_drift * clock_rng.choice((-1, 0, 1))
-            node.clock = replace(self._true_clock, drift=drift)
-        for node in self.nodes.values() if options.clock_skew else ():
-            clock = node.clock or self._true_clock
-            node.clock = replace(
-                clock, offset=clock.offset + clock_rng.randrange(options.clock_skew)
-            )
+        if options.clock_drift or self._true_clock.offset:
+            for node in self.nodes.values():
+                drift = options.clock_drift * clock_rng.choice((-1, 0, 1))
+                node.clock = replace(self._true_clock, drift=drift)
+        if options.clock_skew:
+            for node in self.nodes.values():
+                clock = node.clock or self._true_clock
+                skew = clock_rng.randrange(options.clock_skew)
+                node.clock = replace(clock, offset=clock.offset + skew)
         self._initial_clocks = {name: node.clock for name, node in self.nodes.items()}
-        for name, service_time in build_node_service_times(
-            config.service_times, config.system
-        ).items():
+
+        service_times = build_node_service_times(config.service_times, config.system)
+        for name, service_time in service_times.items():
             self.nodes[name].service = ServiceState(service_time)
 
     def view(self) -> ClusterView:
@@ -214,7 +216,9 @@ class SimCluster:
         elif isinstance(action, FillDisk):
             disk.full = True
         elif isinstance(action, CorruptRecord):
-            count = len(disk.records) - (not action.last)
+            count = len(disk.records)
+            if not action.last:
+                count -= 1  # The last record must stay intact.
             if count < 1:
                 return ActionResult(False, f"{node.name} has too few log records to corrupt one")
             disk.damaged_index = count - 1 if action.last else int(action.position * count)

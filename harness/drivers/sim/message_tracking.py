@@ -84,13 +84,17 @@ class TrackingSimulator(StateMachineSimulator):
             self._drop_at_sender(record, "partition" if link.rules.drop_faults else "packet loss")
 
     def schedule(
-        self, time: Nanos, callback: Callable[[Any, Any], None], a: Any = None, b: Any = None
+        self,
+        time: Nanos,
+        callback: Callable[[Any, Any], None],
+        subject: Any = None,
+        payload: Any = None,
     ) -> None:
         """Schedule an event. Each copy of a duplicated message gets its own record."""
         if callback is self.bound_deliver:
-            b = _TrackedMessage(copy(b.record), b.message)
-            self._observer.on_message(b.record)
-        super().schedule(time, callback, a, b)
+            payload = _TrackedMessage(copy(payload.record), payload.message)
+            self._observer.on_message(payload.record)
+        super().schedule(time, callback, subject, payload)
 
     def deliver(self, link: SimLink, message: _TrackedMessage) -> None:
         """Deliver a message, or note why it is dropped on arrival."""
@@ -106,9 +110,14 @@ class TrackingSimulator(StateMachineSimulator):
 
     def drop_last_sends(self, node: SimNode, rng: Random) -> int:
         """Drop the newest messages of a node that is being killed, and those that wait at it."""
-        in_flight = {event[1]: event[4] for event in self.queue if event[2] is self.bound_deliver}
+        in_flight = {
+            seq: message
+            for _, seq, callback, _, message in self.queue
+            if callback is self.bound_deliver
+        }
         count = super().drop_last_sends(node, rng)
-        for seq in in_flight.keys() - {event[1] for event in self.queue}:
+        still_queued = {seq for _, seq, _, _, _ in self.queue}
+        for seq in in_flight.keys() - still_queued:
             _mark_dropped(in_flight[seq].record, f"{node.name} stopped while sending it")
         self._drop_waiting_messages(node)
         return count

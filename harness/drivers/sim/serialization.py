@@ -33,9 +33,8 @@ def make_effect_round_trip(system: StateMachineSystem) -> EffectRoundTrip | None
     if system.is_bundled:
         return None
     encode = msgpack.Encoder().encode
-    message_decoder, record_decoder = (
-        msgpack.Decoder(kind) for kind in (system.message, system.record)
-    )
+    message_decoder = msgpack.Decoder(system.message)
+    record_decoder = msgpack.Decoder(system.record)
 
     def round_trip_effects(node_id: NodeId, effects: Iterable[Effect] | None) -> list[Effect]:
         if not isinstance(effects, Iterable):

@@ -1,7 +1,7 @@
 """A discrete-event simulator that executes the effects of pure state machines.
 
-An event is a tuple `(time, seq, callback, a, b)`, and is handled by calling `callback(a, b)`. Ties
-are broken by sequence number, so a run depends only on its seed.
+An event is a tuple `(time, seq, callback, subject, payload)`, and is handled by calling
+`callback(subject, payload)`. Ties are broken by sequence number, so a run depends only on its seed.
 
 A node that persists a record blocks until its disk has synced. Its remaining effects run before any
 queued input, and a crash can fall between any two effects. A node with service times handles one
@@ -46,6 +46,11 @@ from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import RECEIVES, TriggerSet
+
+# The run's hash covers one integer for each input: its time, shifted left by 16 bits, and an ID of
+# its link or recipient. This bit of the ID marks a timer.
+_TIMER_TRACE_BIT = 0x8000
+_MAX_BUFFERED_TRACE_ENTRIES = 4096
 
 SimEvent = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]
 
@@ -118,11 +123,15 @@ class StateMachineSimulator:
     # The queue
 
     def schedule(
-        self, time: Nanos, callback: Callable[[Any, Any], None], a: Any = None, b: Any = None
+        self,
+        time: Nanos,
+        callback: Callable[[Any, Any], None],
+        subject: Any = None,
+        payload: Any = None,
     ) -> None:
-        """Schedule `callback(a, b)` for the given simulated time."""
+        """Schedule `callback(subject, payload)` for the given simulated time."""
         self.seq += 1
-        heappush(self.queue, (time, self.seq, callback, a, b))
+        heappush(self.queue, (time, self.seq, callback, subject, payload))
 
     def run(self, max_events: int, pending_commands: list[Any]) -> None:
         """Handle up to `max_events` events, stopping early if `pending_commands` is not empty."""
@@ -130,14 +139,13 @@ class StateMachineSimulator:
         pop = heappop
         remaining = max_events
         while queue and remaining:
-            event = pop(queue)
-            self.now = event[0]
-            event[2](event[3], event[4])
+            self.now, _, callback, subject, payload = pop(queue)
+            callback(subject, payload)
             remaining -= 1
             if pending_commands:
                 break
         self.event_count += max_events - remaining
-        if len(self.trace) > 4096:
+        if len(self.trace) > _MAX_BUFFERED_TRACE_ENTRIES:
             self._flush_trace()
 
     def describe_next_event(self) -> str:
@@ -145,9 +153,9 @@ class StateMachineSimulator:
         _, _, callback, subject, payload = self.queue[0]
         if callback == self.fire_timer:
             return f"the timer {payload.name!r} of {subject.name}"
-        return (
-            f"a message to {subject.target.name}" if callback == self.bound_deliver else "an event"
-        )
+        if callback == self.bound_deliver:
+            return f"a message to {subject.target.name}"
+        return "an event"
 
     def trace_hash(self) -> str:
         """Return a hash of the time and recipient of each message and timer handled so far."""
@@ -206,7 +214,7 @@ class StateMachineSimulator:
         """Call the `on_timer` method of a node or client, and apply the effects that it returns."""
         timer.deadline = -1
         now = self.now
-        self.trace.append(now << 16 | target.index | 0x8000)
+        self.trace.append(now << 16 | target.index | _TIMER_TRACE_BIT)
         clock = target.clock
         self.apply_effects(
             target,
@@ -238,11 +246,14 @@ class StateMachineSimulator:
             or (service and service.ends_at >= 0)
         ):
             return
+
         node.blocked = node.idle = False
         if node.pending_effects is not None:
             effects = node.pending_effects
             node.pending_effects = None
             self.apply_effects(node, effects)
+
+        # The inbox holds `(sender, message)` for a message, and `(None, timer)` for a timer.
         inbox = node.inbox
         while inbox and not node.blocked:
             source, item = inbox.popleft()
@@ -250,6 +261,8 @@ class StateMachineSimulator:
                 self._receive(node, source, item)
             elif 0 <= item.deadline <= self.now:
                 self._run_timer(node, item)
+
+        # A node with service times stays blocked, so that all its input goes through the inbox.
         if service and not node.blocked and node.state_machine is not None:
             node.blocked = node.idle = True
 
@@ -341,13 +354,16 @@ class StateMachineSimulator:
     # Effects
 
     def apply_effects(self, endpoint: SimEndpoint, effects: Iterable[Effect]) -> None:
-        """Apply effects in order, and defer those that must wait for a disk sync."""
+        """Apply effects in order, and defer those that must wait for a disk sync.
+
+        This is the simulator's hottest loop, so it handles the most frequent effects inline.
+        """
         if self.round_trip:
             effects = self.round_trip(endpoint.name, effects)
         if self.triggers and endpoint.is_node:
             effects = list(effects)
-            for immediate in _effects_before_sync(effects):
-                self.triggers.on_effect(endpoint.name, immediate)
+            _notify_triggers(self.triggers, endpoint.name, effects)
+
         endpoint.last_input_seq = self.seq
         links = endpoint.links
         remaining: Iterator[Any] = iter(effects)
@@ -375,21 +391,34 @@ class StateMachineSimulator:
                     timer.deadline = -1
             elif kind is CompleteOp:
                 self.on_complete(endpoint, effect.op)
-            elif kind is RecordObservation:
-                self.on_observe(endpoint, effect.op)
-            elif kind is ReportState:
-                self.on_report(endpoint, effect)
-            elif kind is CompactWal:
-                assert isinstance(endpoint, SimNode), (
-                    f"{endpoint.name} is a client, and has no disk: {effect!r}"
-                )
-                if self._exit_if_disk_full(endpoint):
-                    return
-                endpoint.disk.write(effect)  # Becomes durable with the next sync.
-            else:
-                self._persist(endpoint, effect, remaining)
-                if endpoint.blocked or endpoint.state_machine is None:
-                    return
+            elif not self._record_or_write(endpoint, effect, remaining):
+                return
+
+    def _record_or_write(
+        self, endpoint: SimEndpoint, effect: Any, remaining: Iterator[Effect]
+    ) -> bool:
+        """Apply an observation, a state report or a disk write.
+
+        Returns:
+            Whether the caller may apply the `remaining` effects. The result is False if the node
+            now waits for a disk sync, or has exited because its disk is full.
+        """
+        kind = type(effect)
+        if kind is RecordObservation:
+            self.on_observe(endpoint, effect.op)
+        elif kind is ReportState:
+            self.on_report(endpoint, effect)
+        elif kind is CompactWal:
+            assert isinstance(endpoint, SimNode), (
+                f"{endpoint.name} is a client, and has no disk: {effect!r}"
+            )
+            if self._exit_if_disk_full(endpoint):
+                return False
+            endpoint.disk.write(effect)  # Becomes durable with the next sync.
+        else:
+            self._persist(endpoint, effect, remaining)
+            return not endpoint.blocked and endpoint.state_machine is not None
+        return True
 
     def _send(self, endpoint: SimEndpoint, to: NodeId, message: Message) -> None:
         """Schedule the delivery of a message, applying any active network faults.
@@ -450,7 +479,8 @@ class StateMachineSimulator:
             + int(self.disk_rng.random() * self.fsync_time)
             + endpoint.disk.sync_delay
         )
-        endpoint.disk.slowed_syncs += bool(endpoint.disk.sync_delay)
+        if endpoint.disk.sync_delay:
+            endpoint.disk.slowed_syncs += 1
         self.schedule(self.now + duration, self._on_synced, endpoint, endpoint.incarnation)
 
     def _exit_if_disk_full(self, node: SimNode) -> bool:
@@ -476,24 +506,28 @@ class StateMachineSimulator:
         All candidates after a randomly chosen point are dropped. Returns the number of dropped
         messages.
         """
-        in_flight = [
-            e for e in self.queue if e[1] > node.last_input_seq and e[2] is self.bound_deliver
-        ]
-        in_flight = [e for e in in_flight if e[3].source == node.name]
+        in_flight = sorted(
+            (arrival, seq)
+            for arrival, seq, callback, link, _ in self.queue
+            if seq > node.last_input_seq
+            and callback is self.bound_deliver
+            and link.source == node.name
+        )
         if not in_flight:
             return 0
-        in_flight.sort()
-        lost = {e[1] for e in in_flight[rng.randint(0, len(in_flight)) :]}
-        self.queue[:] = [e for e in self.queue if e[1] not in lost]
+
+        kept_count = rng.randint(0, len(in_flight))
+        lost = set(in_flight[kept_count:])
+        self.queue[:] = [event for event in self.queue if event[:2] not in lost]
         heapify(self.queue)
         return len(lost)
 
 
-def _effects_before_sync(effects: Iterable[Effect]) -> Iterator[Effect]:
-    """Yield the effects that a node applies before it first waits for a disk sync."""
+def _notify_triggers(triggers: TriggerSet, node: NodeId, effects: Iterable[Effect]) -> None:
+    """Report the effects that a node applies before it first waits for a disk sync."""
     needs_sync = False
     for effect in effects:
         if needs_sync and not isinstance(effect, DiskWrite):
             return
         needs_sync = needs_sync or isinstance(effect, Persist | PersistSnapshot)
-        yield effect
+        triggers.on_effect(node, effect)

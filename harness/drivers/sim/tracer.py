@@ -83,7 +83,7 @@ def sample_until_divergence(
     run.call_periodically(max(MS, end // STATE_SAMPLES), take_samples)
     with suppress(StopReplay):
         final_states = run.drive(lambda status: None).node_states
-        samples += [make_sample(run.time(), *item) for item in final_states.items()]
+        samples += [make_sample(run.time(), name, state) for name, state in final_states.items()]
     return samples if find_first_conflict(samples) else []
 
 
@@ -132,6 +132,7 @@ def replay_with_trace(
         focus = replace(focus, origin=steps[violation.step].time)
     elif focus.calls:
         chosen = select_operation_steps(steps, focus.calls, focus.observations[-2:])
+
     all_samples = sorted([*system.samples, *samples], key=lambda sample: sample.time)
     if violation:  # A later difference is only its consequence.
         all_samples = [
@@ -185,8 +186,12 @@ def _trace_divergence(
 ) -> tuple[dict[int, str], ReplicaDivergence | None]:
     """Select the steps around the replicas' first difference, or else return `symptom`."""
     conflict = find_first_conflict(samples)
-    if conflict is None or (first := find_departure(samples, conflict)).step is None:
+    if conflict is None:
         return symptom, None
+    first = find_departure(samples, conflict)
+    if first.step is None:
+        return symptom, None
+
     (other,) = (sample for sample in conflict if sample.node != first.node)
     chosen = select_divergence_steps(steps, first.step, other.step, symptom)
     if differences := describe_conflict(*conflict, formatter):
