@@ -189,13 +189,16 @@ def fill_in_op(op: Op, ctx: Context) -> Op | None:
     if not free:
         return None
     process = op.process
-    if process == -1:
+    if process == -1:  # Any process will do.
         width = len(ctx.processes)
         start = ctx.pick_index(width)
+        # Take the first free thread from `start` on, wrapping around. The expression
+        # `(mask & -mask).bit_length() - 1` is the index of a mask's lowest set bit.
         later = free >> start
-        bit = (
-            start + (later & -later).bit_length() - 1 if later else (free & -free).bit_length() - 1
-        )
+        if later:
+            bit = start + (later & -later).bit_length() - 1
+        else:
+            bit = (free & -free).bit_length() - 1
         process = ctx.processes[bit]
     else:
         bit = ctx.thread_bit(process)
@@ -253,14 +256,16 @@ class CompositeGenerator(Struct, frozen=True):
     @property
     def wants_events(self) -> bool:
         """Whether any child generator needs `update` calls for history events."""
-        for g in self.inner:  # Hot path: a loop is faster than `any`.
-            if g.wants_events:
+        for child in self.inner:  # Hot path: a loop is faster than `any`.
+            if child.wants_events:
                 return True
         return False
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass a history event to each child generator, and return the updated composite."""
-        inner = tuple(g.update(ctx, event) if g.wants_events else g for g in self.inner)
+        inner = tuple(
+            child.update(ctx, event) if child.wants_events else child for child in self.inner
+        )
         return cast(Generator, replace(self, inner=inner))
 
 
@@ -360,5 +365,6 @@ def thread_mask(threads: Iterable[int | str]) -> int:
     """Return the bit mask for `threads`, which are client thread numbers or NEMESIS."""
     mask = 0
     for thread in threads:
-        mask |= 1 if thread == NEMESIS else 1 << (int(thread) + 1)
+        bit = 0 if thread == NEMESIS else int(thread) + 1
+        mask |= 1 << bit
     return mask

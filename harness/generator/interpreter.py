@@ -208,6 +208,7 @@ class Interpreter:
         if op.index != self._index or op.time != now:
             op = _with_index_and_time(op, self._index, now)
         process = op.process
+        # Bit 0 stands for the nemesis, and bit `i + 1` for client thread `i`.
         bit = 0 if isinstance(process, str) else process % self._concurrency + 1
         assert self._free >> bit & 1 and self._processes[bit] == process, (
             f"the process of {op} is not free"

@@ -56,26 +56,37 @@ class PinnedClientsGenerator(Struct, frozen=True):
         the op runs on such a thread, it is addressed to one of those nodes.
         """
         pinned = self.readers | self.writers
-        busy = (self.writers & ~ctx.free).bit_count()
-        writers = self.writers.bit_count()
-        due = self.last_write_at + (busy and 2 * WRITER_RAMP_TIME * busy // writers**2)
-        held = pinned if not self.pinned_nodes else self.writers if ctx.time < due else 0
-        ctx = replace(ctx, free=ctx.free & ~held) if held else ctx
+        busy_writers = (self.writers & ~ctx.free).bit_count()
+        next_write_at = self.last_write_at
+        if busy_writers:
+            next_write_at += 2 * WRITER_RAMP_TIME * busy_writers // self.writers.bit_count() ** 2
+
+        # Hide the pinned threads that may not start an op yet.
+        if not self.pinned_nodes:
+            ctx = replace(ctx, free=ctx.free & ~pinned)
+        elif ctx.time < next_write_at:
+            ctx = replace(ctx, free=ctx.free & ~self.writers)
+
         step = self.inner.op(ctx)
         if step is None:
             return None
         result, inner = step
         next_gen = self if inner is self.inner else replace(self, inner=inner)
         if isinstance(result, Pending):
-            return Pending(min(result.at, due)) if ctx.time < due else result, next_gen
+            if ctx.time < next_write_at:
+                return Pending(min(result.at, next_write_at)), next_gen
+            return result, next_gen
         if result.type != INVOKE:
             return result, next_gen
         bit = ctx.thread_bit(result.process)
         if not pinned >> bit & 1:
             return result, next_gen
+
+        # A read on a writer's thread, or the reverse, moves to a suitable or an unpinned thread.
         eligible = self.readers if self.is_read(result) else self.writers
         if not eligible >> bit & 1:
-            free = bit_indices(ctx.free & eligible or ctx.free & ~pinned & ~1)
+            free_unpinned = ctx.free & ~pinned & ~1  # Bit 0 is the nemesis.
+            free = bit_indices((ctx.free & eligible) or free_unpinned)
             if not free:  # No suitable thread is free, so drop the op.
                 return Pending(ctx.time + MS), next_gen
             bit = free[ctx.pick_index(len(free))]
@@ -98,7 +109,11 @@ class PinnedClientsGenerator(Struct, frozen=True):
         package = str(report.get("package") or report.get("fault"))
         targets = {name: nodes for name, nodes in self.targets_by_fault.items() if name != package}
         if report["state"] == "installed":
-            targets[package] = tuple(n for n in self.nodes if n in report.get("targets", ()))
+            targets[package] = tuple(
+                node for node in self.nodes if node in report.get("targets", ())
+            )
+
+        # A fault that affects all nodes singles out none of them.
         partial = [nodes for nodes in targets.values() if 0 < len(nodes) < len(self.nodes)]
         pinned = tuple(dict.fromkeys(node for nodes in partial for node in nodes))
         return replace(

@@ -60,7 +60,7 @@ class OnThreads(Struct, frozen=True):
             # The context has none of these threads.
             return (PENDING, self) if ctx.all & mask else None
         count = ctx.client_op_count
-        index = ctx.index if mask & 1 else count
+        index = ctx.index if mask & 1 else count  # Bit 0 is the nemesis.
         step = self.inner.op(
             Context(ctx.time, free, ctx.all & mask, ctx.processes, index, count, ctx.busy_packages)
         )
@@ -123,6 +123,7 @@ class AnyGenerator(CompositeGenerator, frozen=True):
         idle = old_idle = self.idle_until or (0,) * n
         # `ctx.pick_index(n)`, inlined. Varying the first generator prevents starvation.
         pos = ((ctx.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
+
         wake_at = FOREVER
         is_firm = True
         for _ in range(n):
@@ -143,8 +144,10 @@ class AnyGenerator(CompositeGenerator, frozen=True):
                 if result.is_firm:  # type: ignore[union-attr]
                     idle = (*idle[:pos], result.at, *idle[pos + 1 :])  # type: ignore[union-attr]
             pos = pos + 1 if pos + 1 < n else 0
+
+        # No child has an op ready. Drop the children that are exhausted.
         if NOTHING in inner:
-            active = [i for i, g in enumerate(inner) if g is not NOTHING]
+            active = [i for i, child in enumerate(inner) if child is not NOTHING]
             inner = tuple(inner[i] for i in active)
             idle = tuple(idle[i] for i in active)
         if not inner:
@@ -160,9 +163,12 @@ class AnyGenerator(CompositeGenerator, frozen=True):
         """
         inner = self.inner
         idle = self.idle_until
-        for i, g in enumerate(self.inner):
-            if g.wants_events and (changed := g.update(ctx, event)) is not g:
-                inner = (*inner[:i], changed, *inner[i + 1 :])
+        for i, child in enumerate(self.inner):
+            if not child.wants_events:
+                continue
+            updated = child.update(ctx, event)
+            if updated is not child:
+                inner = (*inner[:i], updated, *inner[i + 1 :])
                 if idle:
                     idle = (*idle[:i], 0, *idle[i + 1 :])
         return self if inner is self.inner else AnyGenerator(inner, idle)
@@ -170,7 +176,7 @@ class AnyGenerator(CompositeGenerator, frozen=True):
 
 def any_of(*sources: GeneratorLike) -> Generator:
     """Emit ops from whichever source has one ready, choosing fairly if several do."""
-    return AnyGenerator(tuple(to_generator(s) for s in sources))
+    return AnyGenerator(tuple(to_generator(source) for source in sources))
 
 
 class EachThread(Struct, frozen=True):
@@ -186,7 +192,9 @@ class EachThread(Struct, frozen=True):
 
         Events are delivered through the `update` method.
         """
-        return self.template.wants_events or any(g.wants_events for g in self.copies.values() if g)
+        return self.template.wants_events or any(
+            copy.wants_events for copy in self.copies.values() if copy
+        )
 
     def op(self, ctx: Context) -> GeneratorStep:
         """Emit the next op of some free thread, from that thread's own copy of the generator."""
@@ -196,10 +204,10 @@ class EachThread(Struct, frozen=True):
             key = self._copy_key(bit, ctx)
             copy = copies.get(key, self.template)
             step = copy.op(ctx.restrict(1 << bit)) if copy else None
-            copies[key] = step[1] if step else None
             if step is None:
+                copies[key] = None  # This thread's copy is exhausted.
                 continue
-            result = step[0]
+            result, copies[key] = step
             if type(result) is Op:
                 return result, EachThread(self.template, self.by_process, copies)
             wake_at = min(wake_at, result.at)
@@ -302,15 +310,15 @@ def mix(
 
     Exhausted sources are no longer chosen.
     """
-    inner = tuple(to_generator(s) for s in sources)
+    inner = tuple(to_generator(source) for source in sources)
     ratios = [1.0] * len(inner) if weights is None else list(weights)
     assert len(ratios) == len(inner) and min(ratios, default=0) >= 0
-    weighted = [(g, ratio) for g, ratio in zip(inner, ratios, strict=True) if ratio > 0]
+    weighted = [(child, ratio) for child, ratio in zip(inner, ratios, strict=True) if ratio > 0]
     draws = LazyList.from_iterable(_random_draws(Random(rng.getrandbits(64))))
     assert draws is not None and weighted, "mix needs at least one source with a positive weight"
-    return MixGenerator(
-        tuple(g for g, _ in weighted), _cumulative_weights([s for _, s in weighted]), draws
-    )
+    children = tuple(child for child, _ in weighted)
+    cumulative_weights = _cumulative_weights([ratio for _, ratio in weighted])
+    return MixGenerator(children, cumulative_weights, draws)
 
 
 def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
@@ -327,7 +335,7 @@ def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
 
 def _remove_weight(weights: tuple[float, ...], i: int) -> tuple[float, ...]:
     """Remove entry `i` from cumulative `weights`, and normalize the rest to end at 1."""
-    individual = [b - a for a, b in zip((0.0, *weights), weights, strict=False)]
+    individual = [upper - lower for lower, upper in zip((0.0, *weights), weights, strict=False)]
     return _cumulative_weights(individual[:i] + individual[i + 1 :])
 
 
@@ -355,7 +363,7 @@ class FlipFlop(CompositeGenerator, frozen=True):
 
 def flip_flop(*sources: GeneratorLike) -> Generator:
     """Take one op from each source in rotation, until any source is exhausted."""
-    return FlipFlop(tuple(to_generator(s) for s in sources))
+    return FlipFlop(tuple(to_generator(source) for source in sources))
 
 
 def sequential(keys: Iterable[Any], source_for_key: Callable[[Any], GeneratorLike]) -> Generator:
@@ -393,11 +401,12 @@ class ConcurrentKeys(Struct, frozen=True):
             step, keys = self._next_group_op(groups, i, keys, ctx.restrict(masks[i]))
             if step is None:
                 continue
-            if isinstance(step[0], Op):
-                return step[0], ConcurrentKeys(
+            result, _ = step
+            if isinstance(result, Op):
+                return result, ConcurrentKeys(
                     self.group_size, self.source_for_key, keys, tuple(groups)
                 )
-            wake_at = min(wake_at, step[0].at)
+            wake_at = min(wake_at, result.at)
         if all(group is None for group in groups):
             return None
         return Pending(wake_at), ConcurrentKeys(
@@ -414,7 +423,7 @@ class ConcurrentKeys(Struct, frozen=True):
         while (group := groups[i]) is not None:
             step = group.op(ctx) if ctx.free else (PENDING, group)
             if step is not None:
-                groups[i] = step[1]
+                _, groups[i] = step
                 return step, keys
             groups[i], keys = self._start_next_key(keys)
         return None, keys

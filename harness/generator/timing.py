@@ -351,7 +351,7 @@ def cycle_times(*turns: Nanos | GeneratorLike) -> Generator:
     durations = turns[::2]
     sources = turns[1::2]
     assert len(durations) == len(sources) and all(duration > 0 for duration in durations)
-    return CycleTimes(tuple(to_generator(s) for s in sources), tuple(durations))
+    return CycleTimes(tuple(to_generator(source) for source in sources), tuple(durations))
 
 
 class Synchronize(IgnoresEvents, frozen=True):

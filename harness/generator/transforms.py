@@ -83,7 +83,8 @@ class LimitGenerator(WrapperGenerator, frozen=True):
         if step is None:
             return None
         result, inner = step
-        return result, LimitGenerator(inner, self.remaining - (type(result) is Op))
+        remaining = self.remaining - 1 if type(result) is Op else self.remaining
+        return result, LimitGenerator(inner, remaining)
 
 
 def limit(count: int, source: GeneratorLike) -> Generator:
@@ -139,11 +140,10 @@ class CycleGenerator(WrapperGenerator, frozen=True):
         if not self.remaining:
             return None
         restart = self.initial.op(ctx)  # Stop after an empty round, to avoid an infinite loop.
-        return (
-            None
-            if restart is None
-            else (restart[0], CycleGenerator(restart[1], self.remaining - 1, self.initial))
-        )
+        if restart is None:
+            return None
+        result, inner = restart
+        return result, CycleGenerator(inner, self.remaining - 1, self.initial)
 
 
 def cycle(source: GeneratorLike, count: int = -1) -> Generator:
@@ -242,24 +242,28 @@ class RetryGenerator(Struct, frozen=True):
             return Pending(first.due), self
         step = to_generator(first.op).op(ctx)
         assert step is not None
-        if isinstance(step[0], Pending):
-            return step[0], self
-        return step[0], RetryGenerator(
-            self.backoff, self.queue[1:], {**self.pending, step[0].process: first}
-        )
+        result, _ = step
+        if isinstance(result, Pending):
+            return result, self
+        pending = {**self.pending, result.process: first}
+        return result, RetryGenerator(self.backoff, self.queue[1:], pending)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Queue a retry if `event` completes an attempt unsuccessfully and attempts remain."""
         attempt = self.pending.get(event.process)
         if attempt is None or event.type == "invoke":
             return self
-        pending = {process: t for process, t in self.pending.items() if process != event.process}
+        pending = {
+            process: other for process, other in self.pending.items() if process != event.process
+        }
         if event.type == OK or attempt.remaining <= 1:
             return RetryGenerator(self.backoff, self.queue, pending)
         next_attempt = RetryAttempt(
             ctx.time + self.backoff, attempt.index, attempt.remaining - 1, attempt.op
         )
-        queue = tuple(sorted((*self.queue, next_attempt), key=lambda t: (t.due, t.index)))
+        queue = tuple(
+            sorted((*self.queue, next_attempt), key=lambda queued: (queued.due, queued.index))
+        )
         return RetryGenerator(self.backoff, queue, pending)
 
 
@@ -285,8 +289,12 @@ class TraceGenerator(Struct, frozen=True):
     def op(self, ctx: Context) -> GeneratorStep:
         """Poll the wrapped generator for an op, and log the result."""
         step = self.inner.op(ctx)
-        self.log(f"{self.name} at {ctx.time}: {'ends' if step is None else step[0]}")
-        return None if step is None else (step[0], TraceGenerator(self.name, self.log, step[1]))
+        if step is None:
+            self.log(f"{self.name} at {ctx.time}: ends")
+            return None
+        result, inner = step
+        self.log(f"{self.name} at {ctx.time}: {result}")
+        return result, TraceGenerator(self.name, self.log, inner)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Log a history event, and pass it to the wrapped generator."""

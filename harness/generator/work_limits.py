@@ -34,7 +34,8 @@ class UntilEventLimit(Struct, frozen=True):
         step = self.inner.op(ctx)
         if step is None:
             return None
-        return step[0], self if step[1] is self.inner else UntilEventLimit(step[1])
+        result, inner = step
+        return result, self if inner is self.inner else UntilEventLimit(inner)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """End at the simulator's report, and pass any other event to the wrapped generator."""
@@ -71,7 +72,10 @@ class UntilOutage(Struct, frozen=True):
             # A pending request may still be served, and then the remaining ones must follow.
             return None if ctx.free == ctx.all else (PENDING, self)
         step = self.inner.op(ctx)
-        return None if step is None else (step[0], replace(self, inner=step[1]))
+        if step is None:
+            return None
+        result, inner = step
+        return result, replace(self, inner=inner)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass on a history event, and count the consecutive requests that were not served."""

@@ -301,7 +301,7 @@ def check_clock_strobe_oscillates(tolerance: Nanos = 0) -> ScenarioCoroutine:
     for _ in range(30):
         readings.append((yield from expect_ok("clock", node="n1")))
         yield WaitFor(7 * MS)
-    jumps = [b - a for a, b in pairwise(readings)]
+    jumps = [later - earlier for earlier, later in pairwise(readings)]
     assert max(jumps) > 59 * SECOND and min(jumps) < -58 * SECOND, jumps
     yield from inject(ResetClock("n1"))
     for _ in range(10):
@@ -765,7 +765,8 @@ def invoke_after_info() -> ScenarioCoroutine:
 
 def check_info_retires_process() -> ScenarioCoroutine:
     """Check that a thread gets a new client after an indeterminate result, and not before."""
-    first, second = (yield RunOp("echo")), (yield RunOp("echo"))
+    first = yield RunOp("echo")
+    second = yield RunOp("echo")
     home, _, number = first.session.partition("/")
     assert second.session == f"{home}/{int(number) + 1}", (first, second)
     next_op = yield from invoke_after_info()
@@ -857,11 +858,9 @@ def check_final_states_and_logs_are_saved(has_log: bool = True) -> ScenarioCorou
     directory = run.directory
     assert sorted(result.node_states) == ["m1", "n1", "n2"], result.node_states
     state = result.node_states["n1"]
-    assert (
-        state.state == ["kept"]
-        and state.log == ["kept"] * has_log
-        and state == result.node_states["n2"]
-    )
+    assert state.state == ["kept"]
+    assert state.log == (["kept"] if has_log else [])
+    assert state == result.node_states["n2"]
     assert result.node_states["m1"].digest != result.node_states["n1"].digest
     assert result.violation is None and not result.node_failures, result
     if directory is not None:

@@ -139,59 +139,60 @@ class EchoNode(NodeStateMachine):
             ping = message.ping
             return (Send(ping.client, EchoReply(ping.id, now - ping.sent_at)),)
         self.request_count += 1
-        effects, value = self._handle_request(source, message, now)
-        return (
-            [*effects, Send(source, EchoReply(message.id, value))]
-            if value is not Ellipsis
-            else effects
-        )
+        return self._handle_request(source, message, now)
 
-    def _handle_request(
-        self, source: NodeId, request: EchoRequest, now: Nanos
-    ) -> tuple[list[Effect], Any]:
-        """Execute a client's request, and return its effects and the value to reply with.
-
-        The value is Ellipsis if the caller must not send a reply.
-        """
+    def _handle_request(self, source: NodeId, request: EchoRequest, now: Nanos) -> list[Effect]:
+        """Execute a client's request, and return its effects, including the reply."""
         value = request.value
         match request.f:
             case "echo":
-                return [], value
+                return [Send(source, EchoReply(request.id, value))]
+            case "clock":
+                return [Send(source, EchoReply(request.id, now))]
+            case "hasty":  # Replies before the value is durable.
+                self.values.append(value)
+                return [Send(source, EchoReply(request.id)), Persist(EchoRecord(value))]
+            case "relay":  # Replies once the peer has answered.
+                return [Send(value, EchoPing(source, request.id, now))]
+
+        effects = self._execute_command(request.f, value, now)
+        if effects is None:
+            return [Send(source, EchoReply(request.id, self._query(request.f)))]
+        return [*effects, Send(source, EchoReply(request.id))]
+
+    def _execute_command(self, f: str, value: Any, now: Nanos) -> list[Effect] | None:
+        """Execute a request that has no result. Return its effects, or None if `f` is a query."""
+        match f:
             case "put":
                 self.values.append(value)
-                return [Persist(EchoRecord(value))], None
-            case "hasty":
-                self.values.append(value)
-                early_reply = Send(source, EchoReply(request.id))
-                return [early_reply, Persist(EchoRecord(value))], ...
-            case "clock":
-                return [], now
+                return [Persist(EchoRecord(value))]
             case "shrink":
                 self.values = [value]
-                return [PersistSnapshot(EchoRecord(value))], None
+                return [PersistSnapshot(EchoRecord(value))]
             case "compact":
-                return [CompactWal(EchoSnapshot(list(self.values)))], None
+                return [CompactWal(EchoSnapshot(list(self.values)))]
             case "tell":
-                return [Send(value[0], EchoNumber(n)) for n in value[1]], None
-            case "relay":
-                return [Send(value, EchoPing(source, request.id, now))], ...
+                peer, numbers = value
+                return [Send(peer, EchoNumber(number)) for number in numbers]
             case "alarm":
                 self.set_at[str(value)] = now
-                return [SetTimer(str(value), value)], None
+                return [SetTimer(str(value), value)]
             case "silence":
-                return [CancelTimer(str(value))], None
+                return [CancelTimer(str(value))]
             case "role":
-                return [ReportState("role", {"role": value[0], "epoch": value[1]})], None
+                role, epoch = value
+                return [ReportState("role", {"role": role, "epoch": epoch})]
             case "members":
-                return [ReportState("members", {"members": value[0], "epoch": value[1]})], None
+                members, epoch = value
+                return [ReportState("members", {"members": members, "epoch": epoch})]
             case "forget":
                 timers = [CancelTimer(name) for name in self.set_at]
                 self.reset()
-                return [*timers, PersistSnapshot(EchoSnapshot([]))], None
+                return [*timers, PersistSnapshot(EchoSnapshot([]))]
             case "break":
                 self.broken = True
-                return [], None
-        return [], self._query(request.f)
+                return []
+        return None
 
     def _query(self, f: str) -> Any:
         """Answer a read-only request: "list", "heard", "alarms", or else the request count."""

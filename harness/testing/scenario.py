@@ -154,28 +154,40 @@ class _ScenarioInterpreter:
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Record a completion, and resume the scenario once its whole current step is done."""
-        view, value = pickle.loads(op.value) if op.process == NEMESIS else (None, op.value)
+        view = None
+        value = op.value
+        if op.process == NEMESIS:
+            view, value = pickle.loads(op.value)
         op = structs.replace(op, time=now, index=len(self.ops), value=value)
         self.ops.append(op)
-        process = op.process
-        thread = -1
-        if isinstance(process, int):
-            thread = process % self.concurrency
+
+        result: Any
+        position: Any  # The index of the result, in a step with several parts.
+        if isinstance(op.process, int):
+            thread = op.process % self.concurrency
             if op.type == INFO:
-                self.processes[thread] = process + self.concurrency
-        result = op if thread >= 0 else view if isinstance(self.step, GetView) else value
+                self.processes[thread] = op.process + self.concurrency
+            result = op
+            position = thread
+        else:
+            result = view if isinstance(self.step, GetView) else value
+            position = op.key
+
         if not isinstance(self.step, Sequence):
             return self._resume(result, now)
-        self.results[thread if thread >= 0 else op.key] = result
+        self.results[position] = result
         self.pending_count -= 1
-        return self._resume(self.results, now) if not self.pending_count else ()
+        if self.pending_count:
+            return ()
+        return self._resume(self.results, now)
 
     def _resume(self, result: Any, now: Nanos) -> Sequence[DriverCommand]:
         """Send `result` to the scenario, and return the driver commands for its next step."""
         try:
             step = self.step = self.coroutine.send(result)
             while isinstance(step, GetNewOps):
-                new_ops, self.reported_count = self.ops[self.reported_count :], len(self.ops)
+                new_ops = self.ops[self.reported_count :]
+                self.reported_count = len(self.ops)
                 step = self.step = self.coroutine.send(new_ops)
         except StopIteration:
             return (StopCommand(),)
