@@ -62,23 +62,27 @@ class BackupRestoreNemesis:
         self._nodes = ()
         for node in nodes:
             if node in view.up:
-                yield (
-                    KillNode(node)
-                    if node in view.paused
-                    else TerminateNode(node, self._grace_period)
-                )
+                if node in view.paused:
+                    yield KillNode(node)  # A paused node cannot shut down gracefully.
+                else:
+                    yield TerminateNode(node, self._grace_period)
+
         for node in nodes:
-            if not (yield RestoreBackup(node)).applied:
+            result = yield RestoreBackup(node)
+            if not result.applied:
                 break
+
         self._stopped = (*self._stopped, *(node for node in nodes if node in view.up))
         for node in self._stopped:
-            if (yield StartNode(node, wait_until_ready=node == self._stopped[-1])).applied:
+            is_last = node == self._stopped[-1]
+            result = yield StartNode(node, wait_until_ready=is_last)
+            if result.applied:
                 self._stopped = tuple(other for other in self._stopped if other != node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report the node that took the backup, or the nodes that restarted from it."""
-        pairs = list(zip(actions, results, strict=True))
-        nodes = tuple(a.node for a, r in pairs if isinstance(a, Backup | StartNode) and r.applied)
+        applied = fault_report.list_applied(actions, results)
+        nodes = tuple(action.node for action in applied if isinstance(action, Backup | StartNode))
         if op.f == "restore":
             return fault_report.complete_stop(op, "restore", results, targets=nodes)
         description = f"of {' '.join(nodes)}"

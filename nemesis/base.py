@@ -34,9 +34,7 @@ class NodeFaultNemesis:
 
         Nodes that could not be healed are retried by the next stop op.
         """
-        applied = [
-            action for action, result in zip(actions, results, strict=True) if result.applied
-        ]
+        applied = fault_report.list_applied(actions, results)
         nodes = get_action_nodes(applied)
         if op.f != self._start_f:
             self._affected = tuple(node for node in self._affected if node not in nodes)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import permutations
 from random import Random
 from typing import Any
 
@@ -46,12 +47,19 @@ class ResetNemesis(LinkNemesis):
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         if links := self._links:
-            self._description = ", ".join(dict.fromkeys(" - ".join(sorted(it)) for it in links))
+            pairs = dict.fromkeys(" - ".join(sorted(link)) for link in links)
+            self._description = ", ".join(pairs)
         else:
             self._targets, _ = target.select_nodes(op, view, rng)
             self._description = " ".join(self._targets)
-            ends = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
-            links = [(a, b) for a in ends for b in ends if a != b and {a, b} & set(self._targets)]
+            endpoints = [*view.nodes, *view.managers]
+            if self._clients:
+                endpoints.append(CLIENTS)
+            links = [
+                (source, destination)
+                for source, destination in permutations(endpoints, 2)
+                if source in self._targets or destination in self._targets
+            ]
         return [build_reset_action(tag, links)] if links else []
 
 

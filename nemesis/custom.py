@@ -84,9 +84,7 @@ class CustomNemesis:
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report the nodes that were affected or healed, and update the undo actions."""
-        applied = [
-            action for action, result in zip(actions, results, strict=True) if result.applied
-        ]
+        applied = fault_report.list_applied(actions, results)
         nodes = tuple(dict.fromkeys(node for action in applied for node in _affected_nodes(action)))
         if op.f == STOP_FAULT:
             self._undo_actions = [action for action in self._undo_actions if action not in applied]
@@ -145,18 +143,15 @@ def build_custom_package(
         OptionError: If the schedule is incomplete.
     """
     options_class = options_type(fault_fn)
-    keys = (
-        options_class.__struct_encode_fields__
-        if options_class
-        else tuple(signature(fault_fn).parameters)[2:]
-    )
+    if options_class:
+        keys = options_class.__struct_encode_fields__
+    else:
+        keys = tuple(signature(fault_fn).parameters)[2:]  # Those after `view` and `rng`.
     schedule = convert_options(_schedule_with_keys(keys), entry)
-    fault_options = {key: value for key, value in entry.items() if key in keys}
-    arguments = (
-        {"options": convert_options(options_class, fault_options)}
-        if options_class
-        else fault_options
-    )
+
+    arguments = {key: value for key, value in entry.items() if key in keys}
+    if options_class:
+        arguments = {"options": convert_options(options_class, arguments)}
     nemesis = CustomNemesis(
         partial(fault_fn, **arguments), name, getattr(fault_fn, "needs", frozenset())
     )

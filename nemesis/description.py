@@ -103,6 +103,7 @@ class FaultDescriber:
         return text
 
     def _describe_end(self, options: FaultOptions, default_duration: Nanos | None) -> str:
+        """Return a sentence that says how long each injection of a fault lasts."""
         start = options.start_time
         if start is not None and start >= self._time_limit:
             return f"This never happens: the run ends at {format_duration(self._time_limit)}."
@@ -110,6 +111,7 @@ class FaultDescriber:
             return "The leadership is not transferred back."
         if default_duration == 0:
             return "This lasts until the command exits."
+
         is_random = start is None and options.trigger is UNSET
         interval = options.interval or self._interval
         is_upgrade = isinstance(options, rolling_restart.UpgradeOptions)
@@ -125,6 +127,7 @@ class FaultDescriber:
             return f"This lasts until the end, at {format_duration(self._time_limit)}."
         else:
             length = format_duration(duration)
+
         if isinstance(options, rolling_restart.RollingOptions) and not is_upgrade:
             gap = format_duration(options.node_interval)
             return f"Each node is down for {length}, and the next one follows {gap} later."

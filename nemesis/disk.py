@@ -49,10 +49,10 @@ class DiskNemesis(NodeFaultNemesis):
         make_action: Callable[[NodeId], Action],
         description: str,
     ) -> None:
-        required_actions = frozenset(
-            {type(make_action("n1")), HealDisk, *([StartNode] if disk_fault == DISK_FULL else [])}
-        )
-        super().__init__("disk", start_f, required_actions, description)
+        required_actions = {type(make_action("n1")), HealDisk}
+        if disk_fault == DISK_FULL:
+            required_actions.add(StartNode)  # A node may exit when its disk is full.
+        super().__init__("disk", start_f, frozenset(required_actions), description)
         self._disk_fault = disk_fault
         self._make_action = make_action
         self._crashed: tuple[NodeId, ...] = ()
@@ -63,7 +63,7 @@ class DiskNemesis(NodeFaultNemesis):
             return self._heal(view)
         faulty = {node for node, fault in view.node_faults if fault == self._disk_fault}
         nodes, self.skip_reason = target.select_nodes(
-            op, view, rng, lambda n: n in view.up - faulty
+            op, view, rng, lambda node: node in view.up - faulty
         )
         return [self._make_action(node) for node in nodes]
 
@@ -83,9 +83,9 @@ class DiskNemesis(NodeFaultNemesis):
         """
         if op.f == self._start_f:
             return super().complete_op(op, actions, results)
-        pairs = list(zip(actions, results, strict=True))
-        healed = get_action_nodes([a for a, r in pairs if r.applied and isinstance(a, HealDisk)])
-        started = get_action_nodes([a for a, r in pairs if r.applied and isinstance(a, StartNode)])
+        applied = fault_report.list_applied(actions, results)
+        healed = get_action_nodes([action for action in applied if isinstance(action, HealDisk)])
+        started = get_action_nodes([action for action in applied if isinstance(action, StartNode)])
         self._affected = tuple(node for node in self._affected if node not in healed)
         self._crashed = tuple(node for node in self._crashed if node not in started)
         return fault_report.complete_stop(op, "disk", results, targets=healed or started)
@@ -159,11 +159,9 @@ class CorruptionNemesis:
         check that it detects the corruption and exits.
         """
         if op.f == HEAL_DISK:
-            return (
-                self._kill_nemesis.plan_actions(op, view, rng)
-                if self._last_record
-                else self._wipe_nemesis.plan_actions(op, view, rng)
-            )
+            if self._last_record:
+                return self._kill_nemesis.plan_actions(op, view, rng)
+            return self._wipe_nemesis.plan_actions(op, view, rng)
         kills = self._kill_nemesis.plan_actions(op, view, rng)
         nodes = [action.node for action in kills if isinstance(action, KillNode)]
         return self._corrupt(
@@ -177,9 +175,8 @@ class CorruptionNemesis:
         that are not replicas are never returned.
         """
         replicas = [node for node in nodes if node in view.nodes]
-        tolerated_failures = (len(view.nodes) - 1) // 2 - sum(
-            node not in view.up for node in view.nodes
-        )
+        down_count = sum(node not in view.up for node in view.nodes)
+        tolerated_failures = (len(view.nodes) - 1) // 2 - down_count
         if nodes and not replicas:
             self._kill_nemesis.skip_reason = (
                 f"{' '.join(nodes)} is not a replica, so it could not rejoin the cluster after "
@@ -219,18 +216,24 @@ class CorruptionNemesis:
         if op.f == HEAL_DISK:
             inner = self._kill_nemesis if self._last_record else self._wipe_nemesis
             return inner.complete_op(op, actions, results)
-        pairs = list(zip(actions, results, strict=True))
-        damaged = tuple(a.node for a, r in pairs if isinstance(a, CorruptRecord) and r.applied)
-        up = {a.node for a, r in pairs if isinstance(a, StartNode) and r.applied}
-        kills = [
-            (a, r) for a, r in pairs if isinstance(a, KillNode) and r.applied and a.node not in up
-        ]
+
+        applied = fault_report.list_applied(actions, results)
+        damaged = tuple(action.node for action in applied if isinstance(action, CorruptRecord))
+        restarted = {action.node for action in applied if isinstance(action, StartNode)}
+
         # Tell the kill nemesis which nodes it must restart later.
-        self._kill_nemesis.complete_op(op, [a for a, _ in kills], [r for _, r in kills])
+        kills = []
+        kill_results = []
+        for action, result in zip(actions, results, strict=True):
+            if isinstance(action, KillNode) and result.applied and action.node not in restarted:
+                kills.append(action)
+                kill_results.append(result)
+        self._kill_nemesis.complete_op(op, kills, kill_results)
+
         evidence = fault_report.count_evidence(actions, results)
-        reported = [r for a, r in pairs if isinstance(a, CorruptRecord)] or [
-            r for r in results if not r.applied
-        ]
+        _, reported = fault_report.select_by_type(actions, results, CorruptRecord)
+        if not reported:
+            reported = [result for result in results if not result.applied]
         suffix = "last record damaged" if self._last_record else "record damaged"
         description = " ".join((*damaged, suffix))
         return fault_report.complete_start(

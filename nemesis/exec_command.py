@@ -54,9 +54,9 @@ class ExecNemesis:
         """
         package = fault_report.get_package_name(op)
         if op.f == "exec":
-            return (
-                () if self._is_running else (StartCommand(package, self._command, self._timeout),)
-            )
+            if self._is_running:
+                return ()
+            return (StartCommand(package, self._command, self._timeout),)
         return (AwaitCommand(package),) if self._is_running else ()
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:

@@ -30,6 +30,24 @@ _EVIDENCE_COUNTERS = {
 }
 
 
+def list_applied(actions: Sequence[Action], results: Sequence[ActionResult]) -> list[Action]:
+    """Return the actions that took effect. `results` holds the result of each action."""
+    return [action for action, result in zip(actions, results, strict=True) if result.applied]
+
+
+def select_by_type(
+    actions: Sequence[Action], results: Sequence[ActionResult], *types: type[Action]
+) -> tuple[list[Action], list[ActionResult]]:
+    """Return the actions of the given types, and the results of those actions."""
+    selected_actions = []
+    selected_results = []
+    for action, result in zip(actions, results, strict=True):
+        if isinstance(action, types):
+            selected_actions.append(action)
+            selected_results.append(result)
+    return selected_actions, selected_results
+
+
 def complete_start(
     op: Op,
     fault: str,
@@ -59,22 +77,32 @@ def complete_start(
     """
     applied = any(result.applied for result in results)
     reasons = dict.fromkeys(result.reason for result in results if result.reason)
-    return _make_completion(
-        op,
-        FaultReport(
+    package = _reported_package_name(op, fault)
+    if evidence is None:
+        evidence = sum_evidence(results)
+
+    if applied:
+        blocked = blocked or {}
+        report = FaultReport(
             fault=fault,
-            state="installed" if applied else "skipped",
-            package=_reported_package_name(op, fault),
-            targets=tuple(targets) if applied else (),
-            description=description if applied else "",
-            reason="; ".join(reasons) if reasons or applied else skip_reason,
-            blocked={node: tuple(blocked[node]) for node in sorted(blocked) if blocked[node]}
-            if applied and blocked
-            else {},
-            groups=tuple(groups) if applied else (),
-            evidence=dict(sum_evidence(results) if evidence is None else evidence),
-        ),
-    )
+            state="installed",
+            package=package,
+            targets=tuple(targets),
+            description=description,
+            reason="; ".join(reasons),
+            blocked={node: tuple(blocked[node]) for node in sorted(blocked) if blocked[node]},
+            groups=tuple(groups),
+            evidence=dict(evidence),
+        )
+    else:
+        report = FaultReport(
+            fault=fault,
+            state="skipped",
+            package=package,
+            reason="; ".join(reasons) or skip_reason,
+            evidence=dict(evidence),
+        )
+    return _make_completion(op, report)
 
 
 def complete_stop(
@@ -154,7 +182,9 @@ def count_evidence(actions: Sequence[Action], results: Sequence[ActionResult]) -
     changes. It also counts the records or files that the wipes destroyed.
     """
     pairs = list(zip(actions, results, strict=True))
-    total = sum_evidence([r for a, r in pairs if not isinstance(a, WipeNode | RunAdminOp)])
+    total = sum_evidence(
+        [result for action, result in pairs if not isinstance(action, WipeNode | RunAdminOp)]
+    )
     for action, result in pairs:
         if not result.applied:
             continue

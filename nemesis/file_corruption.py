@@ -110,9 +110,14 @@ class FileCorruptionNemesis:
             return fault_report.complete_stop(
                 op, "disk", results, targets=get_action_nodes(actions)
             )
-        applied = [(a, r) for a, r in zip(actions, results, strict=True) if r.applied]
-        killed = [a.node for a, _ in applied if isinstance(a, KillNode)]
-        damage = {a.node: r.evidence for a, r in applied if isinstance(a, CorruptFile)}
+
+        killed = []
+        damage = {}
+        for action, result in zip(actions, results, strict=True):
+            if result.applied and isinstance(action, KillNode):
+                killed.append(action.node)
+            elif result.applied and isinstance(action, CorruptFile):
+                damage[action.node] = result.evidence
         self._killed = (*self._killed, *killed)
         self.corrupted_nodes = self._damaged = self._damaged.union(damage)
         return fault_report.complete_start(

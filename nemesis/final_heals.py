@@ -46,7 +46,8 @@ class FinalHeals(IgnoresEvents, frozen=True):
             return Pending(self.wait_until), self
         for position, stop_op in enumerate(self.stop_ops):
             package = find_package_name(stop_op)
-            if package in self.dependent and (position or not busy.isdisjoint(self.started)):
+            follows_unfinished_heal = position > 0 or not busy.isdisjoint(self.started)
+            if package in self.dependent and follows_unfinished_heal:
                 break
             if package not in busy and (invocation := fill_in_op(stop_op, ctx)):
                 return invocation, replace(

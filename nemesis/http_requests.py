@@ -57,13 +57,16 @@ class HttpNemesis(LinkNemesis):
         links = self._action.links
         if not links:
             nodes, _ = target.select_nodes(op, view, rng)
-            sources = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
+            sources = [*view.nodes, *view.managers]
+            if self._clients:
+                sources.append(CLIENTS)
             links = tuple((source, node) for node in nodes for source in sources if source != node)
         if not links:
             return []
         pairs = dict.fromkeys(" - ".join(sorted(link)) for link in links)
         scope = " ".join(nodes) or ", ".join(pairs)
-        self._targets, self._description = nodes, f"{scope}: {_describe_effect(self._action)}"
+        self._targets = nodes
+        self._description = f"{scope}: {_describe_effect(self._action)}"
         return [replace(self._action, tag=tag, links=links)]
 
 

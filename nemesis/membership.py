@@ -82,15 +82,20 @@ class MembershipNemesis:
 
     def _shrink(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
         """Yield the actions that remove each targeted node from the cluster, if that is safe."""
-        members = [n for n in view.members or view.nodes if n not in self._removed]
-        nodes, _ = target.select_nodes(op, view, rng, lambda n: n in members and view.is_running(n))
+        members = [node for node in view.members or view.nodes if node not in self._removed]
+        nodes, _ = target.select_nodes(
+            op, view, rng, lambda node: node in members and view.is_running(node)
+        )
         self._skip_reason = (
             "" if nodes else f"no running member matches the target {op.value['targets']}"
         )
         for node in nodes:
             remaining = [member for member in members if member != node]
             self._skip_reason = self._check_removal(node, members, remaining, view)
-            if not self._skip_reason and is_possibly_applied((yield make_remove_action(node))):
+            if self._skip_reason:
+                continue
+            result = yield make_remove_action(node)
+            if is_possibly_applied(result):
                 members = remaining
                 self._removed = tuple(sorted({*self._removed, node}))
 
@@ -124,7 +129,7 @@ class MembershipNemesis:
             if not view.is_running(node):
                 self._skip_reason = f"{node} is not running"
             elif (yield from retry_action(make_add_action(node))).applied:
-                self._removed = tuple(n for n in self._removed if n != node)
+                self._removed = tuple(other for other in self._removed if other != node)
             else:  # Whatever blocks this node blocks the others too.
                 return
 
@@ -135,12 +140,8 @@ class MembershipNemesis:
 
         A node that could not be added is retried by the next `grow` operation.
         """
-        pairs = zip(actions, results, strict=True)
-        nodes = tuple(
-            action.op.value
-            for action, result in pairs
-            if isinstance(action, RunAdminOp) and result.applied
-        )
+        applied = fault_report.list_applied(actions, results)
+        nodes = tuple(action.op.value for action in applied if isinstance(action, RunAdminOp))
         counts = fault_report.count_evidence(actions, results)
         if op.f == "grow":
             return fault_report.complete_stop(
@@ -151,7 +152,9 @@ class MembershipNemesis:
                 skip_reason=self._skip_reason,
                 evidence=counts,
             )
-        remaining = next((r.evidence["value"] for r in reversed(results) if r.applied), None)
+        remaining = next(
+            (result.evidence["value"] for result in reversed(results) if result.applied), None
+        )
         description = f"{' '.join(nodes)} out"
         if isinstance(remaining, list | tuple):
             description += f", {' '.join(map(str, remaining))} left"
@@ -245,7 +248,7 @@ class KillAndWipeNemesis:
     def _rejoin(self, node: NodeId) -> ActionGenerator:
         """Yield the action that adds `node` back to the cluster, retrying if it fails."""
         if (yield from retry_action(make_add_action(node))).applied:
-            self._removed = tuple(n for n in self._removed if n != node)
+            self._removed = tuple(other for other in self._removed if other != node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Return the completion of a nemesis operation that killed or restarted nodes.
@@ -253,14 +256,10 @@ class KillAndWipeNemesis:
         After a kill, the completion lists the killed nodes. After a restart, it also counts the
         nodes that were removed from the cluster, wiped, and added back.
         """
-        pairs = [
-            (action, result)
-            for action, result in zip(actions, results, strict=True)
-            if isinstance(action, KillNode | StartNode)
-        ]
-        inner_completion = self._kill_nemesis.complete_op(
-            op, [a for a, _ in pairs], [r for _, r in pairs]
+        inner_actions, inner_results = fault_report.select_by_type(
+            actions, results, KillNode, StartNode
         )
+        inner_completion = self._kill_nemesis.complete_op(op, inner_actions, inner_results)
         counts = fault_report.count_evidence(actions, results)
         if op.f == "kill":
             return fault_report.replace_evidence(
@@ -324,9 +323,13 @@ class ShardMoveNemesis:
 
         A move that could not be finished is retried by the next `stop-move`.
         """
-        begun = [r.evidence["value"] for r in results if r.applied and r.evidence.get("value")]
+        begun = [
+            result.evidence["value"]
+            for result in results
+            if result.applied and result.evidence.get("value")
+        ]
         if op.f == "stop-move":
-            evidence = {"moved": 1} if any(r.applied for r in results) else {}
+            evidence = {"moved": 1} if any(result.applied for result in results) else {}
             return fault_report.complete_stop(
                 op,
                 "move-shards",
@@ -336,7 +339,9 @@ class ShardMoveNemesis:
                 evidence=evidence,
             )
         description = "slots {} to {} from chain {} to {}".format(*begun[-1]) if begun else ""
-        reported = [r for r in results if not r.applied or r.evidence.get("value")]
+        reported = [
+            result for result in results if not result.applied or result.evidence.get("value")
+        ]
         return fault_report.complete_start(
             op,
             "move-shards",

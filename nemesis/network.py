@@ -90,10 +90,13 @@ class LinkNemesis:
         """
         applied = any(result.applied for result in results)
         if op.f.startswith("stop"):
-            self._is_active = self._is_active and not applied
+            if applied:
+                self._is_active = False
             targets = self._targets if results else ()
             return fault_report.complete_stop(op, self.kind, results, targets=targets)
-        self._is_active = self._is_active or applied
+
+        if applied:
+            self._is_active = True
         return fault_report.complete_start(
             op,
             self.kind,
@@ -110,8 +113,9 @@ def _explain_no_links(spec: Any, view: ClusterView) -> str:
     has_groups = target.is_symbolic_group(spec) or target.has_form(spec, target.GROUPS)
     if spec in ROLE_TARGETS or spec == "primaries" or has_groups:
         return target.explain_no_match(spec)
-    n = len(view.nodes)
-    return f"{n} node{'s are' if n != 1 else ' is'} too few for {spec}"
+    if len(view.nodes) == 1:
+        return f"1 node is too few for {spec}"
+    return f"{len(view.nodes)} nodes are too few for {spec}"
 
 
 class PartitionNemesis(LinkNemesis):
@@ -141,10 +145,12 @@ class PartitionNemesis(LinkNemesis):
         if self._links:
             links = self._resolve_links(self._links, view, rng)
             pairs = dict.fromkeys(" - ".join(sorted(link)) for link in links)
-            self._targets, self._description = (), ", ".join(pairs)
+            self._targets = ()
+            self._description = ", ".join(pairs)
             return [DropLinks(tag, links)] if links else []
         if target.has_form(op.value["targets"], target.GROUPS):
             return self._plan_groups(target.list_groups(op.value["targets"]), tag, view, rng)
+
         grudge, isolated = _build_grudge(op.value["targets"], view, rng)
         if self._direction == "inbound":
             grudge = {node: grudge[node] for node in grudge if node in isolated}
@@ -159,7 +165,8 @@ class PartitionNemesis(LinkNemesis):
         if not links:
             return []
         all_nodes = (*view.nodes, *view.managers)
-        self._targets, self._description = isolated, describe_grudge(grudge, all_nodes)
+        self._targets = isolated
+        self._description = describe_grudge(grudge, all_nodes)
         self._blocked = {} if find_two_sides(grudge, all_nodes) else grudge
         if self._clients and isolated:
             links += client_links(isolated)
@@ -219,14 +226,16 @@ def _build_grudge(
         return bridge_grudge(view.nodes, rng), ()
     if spec == "one-way":
         node = rng.choice(view.nodes)
-        return one_way_grudge(node, [n for n in all_nodes if n != node], rng), (node,)
+        return one_way_grudge(node, [other for other in all_nodes if other != node], rng), (node,)
     if spec == "primaries":
         return _isolate_each(target.resolve_nodes(spec, view, rng), all_nodes)
     if spec == "majority":
         spec = "minority"  # The same partition, named after its other side.
     inside = target.resolve_nodes(spec, view, rng)
     outside = [node for node in all_nodes if node not in inside]
-    return (split_grudge(inside, outside) if inside and outside else {}), inside
+    if not inside or not outside:
+        return {}, inside
+    return split_grudge(inside, outside), inside
 
 
 def _isolate_each(
@@ -242,7 +251,7 @@ def _isolate_each(
             if other != node:
                 blocked[node].add(other)
                 blocked[other].add(node)
-    return {n: tuple(sorted(blocked[n])) for n in all_nodes if blocked[n]}, tuple(nodes)
+    return {node: tuple(sorted(blocked[node])) for node in all_nodes if blocked[node]}, tuple(nodes)
 
 
 class PacketNemesis(LinkNemesis):
@@ -283,13 +292,18 @@ class PacketNemesis(LinkNemesis):
             links = self._incident_links(nodes, view)
         if not links:
             return []
-        scope = " ".join(nodes) or ", ".join(f"{a} to {b}" for a, b in links)
-        self._targets, self._description = nodes, f"{scope}: {describe_effects(self._effects)}"
+        scope = " ".join(nodes) or ", ".join(
+            f"{source} to {destination}" for source, destination in links
+        )
+        self._targets = nodes
+        self._description = f"{scope}: {describe_effects(self._effects)}"
         return [ShapeLinks(tag, tuple(links), **self._effects)]
 
     def _incident_links(self, nodes: Sequence[NodeId], view: ClusterView) -> list[DirectedLink]:
         """Return all links to and from `nodes`, in a deterministic order."""
-        endpoints = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
+        endpoints = [*view.nodes, *view.managers]
+        if self._clients:
+            endpoints.append(CLIENTS)
         links: dict[DirectedLink, None] = {}
         for node in nodes:
             for endpoint in endpoints:
@@ -304,12 +318,17 @@ def describe_effects(effects: Mapping[str, Any]) -> str:
     parts = []
     delay = effects.get("delay", 0)
     jitter = effects.get("jitter", 0)
-    if delay or jitter:
-        parts.append(
-            f"delay {format_duration(delay)}" + (f" ± {format_duration(jitter)}" if jitter else "")
-        )
-    parts += [f"{n} {effects[n]:.0%}" for n in ("loss", "duplicate", "reorder") if effects.get(n)]
-    parts += [f"up to {format_duration(effects['late'])} late"] if effects.get("late") else []
+    if jitter:
+        parts.append(f"delay {format_duration(delay)} ± {format_duration(jitter)}")
+    elif delay:
+        parts.append(f"delay {format_duration(delay)}")
+    parts += [
+        f"{name} {effects[name]:.0%}"
+        for name in ("loss", "duplicate", "reorder")
+        if effects.get(name)
+    ]
+    if effects.get("late"):
+        parts.append(f"up to {format_duration(effects['late'])} late")
     return ", ".join(parts)
 
 
@@ -329,7 +348,10 @@ class LinkFaultOptions(FaultOptions):
 
     def directed_links(self) -> list[DirectedLink]:
         """Return both directions of each pair in `links`, without duplicates."""
-        return list(dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a))))
+        links = []
+        for first, second in self.links or ():
+            links += [(first, second), (second, first)]
+        return list(dict.fromkeys(links))
 
     def _check_links(self, targets: object, roles: Sequence[str] = ()) -> Iterator[OptionError]:
         """Yield an error for each invalid pair of nodes in the fault's `links` option.
@@ -342,21 +364,23 @@ class LinkFaultOptions(FaultOptions):
         if targets is not UNSET or self.clients is not UNSET:
             message = "cannot be combined with `targets` or `clients`"
             yield OptionError(("links",), message, OptionCode.CONFLICT)
-        for a, b in self.links:
+        for first, second in self.links:
             words = (CLIENTS, *roles)
-            if unknown := [end for end in (a, b) if not (target.is_node_name(end) or end in words)]:
-                message = f"expected two nodes such as [n1, n2], got [{a}, {b}]"
+            if unknown := [
+                end for end in (first, second) if not (target.is_node_name(end) or end in words)
+            ]:
+                message = f"expected two nodes such as [n1, n2], got [{first}, {second}]"
                 if suggestion := find_suggestion(unknown[0], words):
                     message += f"; {suggestion.question}"
                 elif roles:
                     message += ". An end may also be `clients`, or a role such as `leader`"
                 yield OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
-            elif a == b:
-                yield OptionError(("links",), f"{a} has no link to itself")
+            elif first == second:
+                yield OptionError(("links",), f"{first} has no link to itself")
 
     def _links_or_targets(self, targets: object) -> Any:
         if self.links is not UNSET:
-            return ", ".join(f"{a} - {b}" for a, b in self.links)
+            return ", ".join(f"{first} - {second}" for first, second in self.links)
         return super().effective_targets() if targets is UNSET else targets
 
 
@@ -526,13 +550,15 @@ def majorities_ring_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
     The nodes form a random ring, and each node receives only from its nearest neighbors. The result
     (a grudge) maps each node to the nodes whose messages it drops.
     """
-    order = rng.sample(nodes, len(nodes))
-    n = len(order)
-    size = n // 2 + 1
+    ring = rng.sample(nodes, len(nodes))
+    ring_size = len(ring)
+    majority = ring_size // 2 + 1
     grudge: Grudge = {}
-    for i, node in enumerate(order):
-        visible = {order[(i - size // 2 + j) % n] for j in range(size)}
-        grudge[node] = tuple(other for other in sorted(order) if other not in visible)
+    for position, node in enumerate(ring):
+        visible = {
+            ring[(position - majority // 2 + offset) % ring_size] for offset in range(majority)
+        }
+        grudge[node] = tuple(other for other in sorted(ring) if other not in visible)
     return grudge
 
 

@@ -128,8 +128,8 @@ def schedule_fault(
     default_duration: Nanos | None = getattr(fault.nemesis, "default_duration", None)
     max_duration = FOREVER if default_duration is None else default_duration
     start_ops = (
-        _make_nemesis_op(fault.start_f, {"package": name, "targets": t})
-        for t in target.cycle_targets(targets, rng)
+        _make_nemesis_op(fault.start_f, {"package": name, "targets": alternative})
+        for alternative in target.cycle_targets(targets, rng)
     )
     stop_op = _make_nemesis_op(fault.stop_f, {"package": name})
     if schedule.trigger is UNSET and target.has_trigger_node(targets):
@@ -220,7 +220,8 @@ def _schedule_on_trigger(
         is_program = trigger_verb(trigger) in PROGRAM_VERBS or trigger.startswith(
             STEP_TRIGGER_PREFIX
         )
-        delay = schedule.trigger_delay or int(not is_program)
+        min_delay = 0 if is_program else 1
+        delay = schedule.trigger_delay or min_delay
         start_op = replace(start_op, value=start_op.value | trigger_fields)
         return gen.sleep(delay), *cycle(start_op, duration, stop_op)
 
@@ -285,10 +286,14 @@ def find_isolated_nodes(
     frozenset({'n1'})
     """
 
-    def is_connected(a: NodeId, b: NodeId) -> bool:
-        return (a, b) not in dropped_links and (b, a) not in dropped_links
+    def count_reachable(node: NodeId) -> int:
+        return sum(
+            (node, peer) not in dropped_links and (peer, node) not in dropped_links
+            for peer in nodes
+        )
 
-    return frozenset(a for a in nodes if sum(is_connected(a, b) for b in nodes) <= len(nodes) // 2)
+    majority = len(nodes) // 2 + 1
+    return frozenset(node for node in nodes if count_reachable(node) < majority)
 
 
 class CompositeNemesis:
@@ -322,7 +327,7 @@ class CompositeNemesis:
             view = view.for_service(service)
             op = replace(op, value={**op.value, "targets": local_target})
         partitions = (*self._dropped_links.values(), *self._planned_cuts.values())
-        links = {link for links in partitions for link in links}
+        links = {link for partition in partitions for link in partition}
         corrupted = frozenset[NodeId]().union(
             *(getattr(nemesis, "corrupted_nodes", ()) for nemesis in self._nemeses.values())
         )
@@ -330,7 +335,7 @@ class CompositeNemesis:
         planned = self._nemeses[op.value["package"]].plan_actions(op, view, rng)
         if isinstance(planned, Sequence):
             cuts = (action for action in planned if isinstance(action, DropLinks))
-            self._planned_cuts[op.value["package"]] = [link for it in cuts for link in it.links]
+            self._planned_cuts[op.value["package"]] = [link for cut in cuts for link in cut.links]
         return planned
 
     def are_related(self, first: Op, second: Op) -> bool:
@@ -394,6 +399,8 @@ def compose_packages(packages: Sequence[NemesisPackage]) -> NemesisPackage:
         gen.any(*[package.generator for package in packages]),
         FinalHeals(
             tuple(package.final_generator for package in heal_order),
-            frozenset(name for name, it in nemeses.items() if RunAdminOp in it.required_actions),
+            frozenset(
+                name for name, nemesis in nemeses.items() if RunAdminOp in nemesis.required_actions
+            ),
         ),
     )

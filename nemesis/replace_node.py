@@ -57,7 +57,9 @@ class ReplaceNemesis:
         """
         planned = self._restart.plan_actions(op, view, rng)
         if op.f == "replace":
-            down = [n for n in view.nodes if n not in view.up or n in view.in_transition]
+            down = [
+                node for node in view.nodes if node not in view.up or node in view.in_transition
+            ]
             if down:
                 self._restart.skip_reason = f"no member is replaced while {down[0]} is down"
             return () if down else planned
@@ -84,11 +86,10 @@ class ReplaceNemesis:
         For a "replace" operation, the entry lists the nodes that were stopped. For the operation
         that ends the fault, it lists the new members and how many files were wiped.
         """
-        pairs = zip(actions, results, strict=True)
-        restart_pairs = [(a, r) for a, r in pairs if isinstance(a, TerminateNode | StartNode)]
-        inner_completion = self._restart.complete_op(
-            op, [a for a, _ in restart_pairs], [r for _, r in restart_pairs]
+        inner_actions, inner_results = fault_report.select_by_type(
+            actions, results, TerminateNode, StartNode
         )
+        inner_completion = self._restart.complete_op(op, inner_actions, inner_results)
         if op.f == "replace":
             return inner_completion
         counts = fault_report.count_evidence(actions, results)

@@ -65,7 +65,8 @@ class RolloutGenerator(Struct, frozen=True):
         """Emit the next operation for the current node, or else move on to the next node."""
         step = self.current.op(ctx)
         if step is not None:
-            return step[0], replace(self, current=step[1])
+            result, current = step
+            return result, replace(self, current=current)
         if not self.has_remaining:
             return None
         steps = self.next_node
@@ -137,7 +138,10 @@ class RollingNemesis:
                 nodes = _select_rollout_nodes(op, view, rng)
                 self._remaining = tuple(rng.sample(nodes, len(nodes)))
             if self._remaining:
-                node, *remaining = sorted(self._remaining, key=lambda it: not view.is_running(it))
+                # Running nodes take their turn first.
+                node, *remaining = sorted(
+                    self._remaining, key=lambda name: not view.is_running(name)
+                )
                 self._remaining = tuple(remaining)
                 self._retry_node = node if remaining or not is_first else None
                 op = replace(op, value={**op.value, "targets": node})
@@ -149,14 +153,16 @@ class RollingNemesis:
         If a node could not be reconfigured or started, or the final administrative operation
         failed, the rollout stops. Otherwise the report lists the nodes that remain.
         """
-        failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
+        failed = [
+            action for action, result in zip(actions, results, strict=True) if not result.applied
+        ]
         admin_op_failed = (
             bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
         )
         completion = self._inner.complete_op(op, actions, results)
         retry_node = self._retry_node
         self._retry_node = None
-        if admin_op_failed or any(isinstance(it, StartNode | Reconfigure) for it in failed):
+        if admin_op_failed or any(isinstance(action, StartNode | Reconfigure) for action in failed):
             self._remaining = ()
         elif retry_node and completion.value["state"] == "skipped":
             self._remaining += (retry_node,)
@@ -230,9 +236,12 @@ class UpgradeNemesis:
         if op.f == "upgrade":
             nodes, no_target_reason = target.select_nodes(op, view, rng)
             self._skip_reason = f"{' '.join(nodes)} is paused" if nodes else no_target_reason
-            return self._restart([n for n in nodes if n not in view.paused], self._new_options)
+            return self._restart(
+                [node for node in nodes if node not in view.paused], self._new_options
+            )
         if op.value.get("targets") == NEXT_NODE:
-            return self._restart([n for n in self.rollback_nodes if n not in view.paused][:1], {})
+            unpaused = [node for node in self.rollback_nodes if node not in view.paused]
+            return self._restart(unpaused[:1], {})
         return self._restart(self.rollback_nodes, {})
 
     def _restart(self, nodes: Sequence[NodeId], options: Mapping[str, Any]) -> ActionGenerator:
@@ -286,9 +295,9 @@ class UpgradeNemesis:
 
         The evidence says how they exited, and gives their versions before and after.
         """
-        pairs = zip(actions, results, strict=True)
+        applied = fault_report.list_applied(actions, results)
         changed = dict.fromkeys(
-            a.node for a, r in pairs if isinstance(a, Reconfigure) and r.applied
+            action.node for action in applied if isinstance(action, Reconfigure)
         )
         if op.f != "upgrade":
             nodes = tuple(node for node in changed if node not in self._upgraded)

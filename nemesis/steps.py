@@ -71,14 +71,16 @@ class StepNemesis:
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the actions that start the fault at the node in `op`, or that end it."""
-        return (
-            self.plan_start(op.value["targets"]) if op.f == "start-step" else self.plan_stop(view)
-        )
+        if op.f == "start-step":
+            return self.plan_start(op.value["targets"])
+        return self.plan_stop(view)
 
     def plan_start(self, node: NodeId) -> Sequence[Action]:
         """Return the actions that start the fault, whose step has been reached at `node`."""
-        self._node, mark = node, MarkStepFault(self.step_fault, is_active=True)
-        return [stop, mark] if (stop := self._stop_node(node)) else [mark]
+        self._node = node
+        mark = MarkStepFault(self.step_fault, is_active=True)
+        stop = self._stop_node(node)
+        return [stop, mark] if stop else [mark]
 
     def plan_stop(self, view: ClusterView) -> Sequence[Action]:
         """Return the actions that end the fault, or that stop waiting for its step."""
@@ -186,8 +188,14 @@ class StepOptions(FaultOptions, kw_only=True):
 
     def effective_schedule(self) -> ScheduleOptions:
         """Return a schedule that starts the fault once, when the driver reports its step."""
-        default = LASTING_DURATION if self.effect.is_lasting else DEFAULT_DURATION
-        duration = self.duration or (REPEAT_DURATION if self.effect.is_repeat else default)
+        if self.duration:
+            duration = self.duration
+        elif self.effect.is_repeat:
+            duration = REPEAT_DURATION
+        elif self.effect.is_lasting:
+            duration = LASTING_DURATION
+        else:
+            duration = DEFAULT_DURATION
         return ScheduleOptions(trigger=self.to_fault().trigger, not_before=0, duration=duration)
 
 

@@ -242,35 +242,43 @@ def expand_services(
     >>> expand_services({"targets": "api", "links": [["api", "db"]]}, services)
     {'targets': 'api.all', 'links': [['api1', 'db1']]}
     """
-
-    def list_nodes(names: Sequence[Any]) -> list[Any]:
-        return [node for name in names for node in services.get(str(name), [name])]
-
-    def expand_target(target: Any) -> Any:
-        if has_form(target, ONE_OF) or has_form(target, TOGETHER):
-            return {key: expand_target(entries) for key, entries in target.items()}
-        if isinstance(target, dict) and all(isinstance(names, list) for names in target.values()):
-            grudge: dict[NodeId, list[Any]] = {}
-            for name, blocked in target.items():
-                for node in list_nodes([name]):
-                    grudge.setdefault(node, []).extend(list_nodes(blocked))
-            return grudge
-        if isinstance(target, list):
-            return [expand_target(entry) for entry in target]
-        return f"{target}.all" if isinstance(target, str) and target in services else target
-
-    def expand_link(pair: Any) -> list[Any]:
-        if not isinstance(pair, list) or not all(isinstance(end, str) for end in pair):
-            return [pair]
-        return list(map(list, product(*(services.get(end, [end]) for end in pair))))
-
     expanded = dict(options)
     for option in ("targets", GROUPS):
         if option in options:
-            expanded[option] = expand_target(options[option])
-    if isinstance(links := options.get("links"), list):
-        expanded["links"] = [link for pair in links for link in expand_link(pair)]
+            expanded[option] = _expand_target(options[option], services)
+    links = options.get("links")
+    if isinstance(links, list):
+        expanded["links"] = [link for pair in links for link in _expand_link(pair, services)]
     return expanded
+
+
+def _expand_target(target: Any, services: Mapping[str, Sequence[NodeId]]) -> Any:
+    """Replace each service name in a target of any form with all nodes of that service."""
+    if has_form(target, ONE_OF) or has_form(target, TOGETHER):
+        return {key: _expand_target(entries, services) for key, entries in target.items()}
+    if isinstance(target, dict) and all(isinstance(names, list) for names in target.values()):
+        grudge: dict[NodeId, list[Any]] = {}
+        for name, blocked in target.items():
+            for node in _expand_names([name], services):
+                grudge.setdefault(node, []).extend(_expand_names(blocked, services))
+        return grudge
+    if isinstance(target, list):
+        return [_expand_target(entry, services) for entry in target]
+    if isinstance(target, str) and target in services:
+        return f"{target}.all"
+    return target
+
+
+def _expand_names(names: Sequence[Any], services: Mapping[str, Sequence[NodeId]]) -> list[Any]:
+    return [node for name in names for node in services.get(str(name), [name])]
+
+
+def _expand_link(pair: Any, services: Mapping[str, Sequence[NodeId]]) -> list[Any]:
+    """Return a link for each combination of the two ends' nodes. Keep a malformed pair as it is."""
+    if not isinstance(pair, list) or not all(isinstance(end, str) for end in pair):
+        return [pair]
+    nodes_by_end = [services.get(end, [end]) for end in pair]
+    return [list(link) for link in product(*nodes_by_end)]
 
 
 def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str]]:
@@ -352,7 +360,9 @@ def find_representative_nodes(options: Mapping[str, Any], system: System) -> lis
     found: list[NodeId] = []
     for _, name in names_with_paths(get_targets(expand_services(options, services))):
         service = service_of.get(name) or split_service(name)[0]
-        found += (services.get(service, ()) if service else system.nodes)[:1]
+        candidates = services.get(service, ()) if service else system.nodes
+        if candidates:
+            found.append(candidates[0])
     return list(dict.fromkeys(found))
 
 
@@ -363,7 +373,8 @@ def _is_group(targets: list[Any]) -> bool:
     """
     if all(map(is_node_name, targets)):
         return True
-    return isinstance(targets[0], str) and 1 < len(targets) == targets.count(targets[0])
+    first = targets[0]
+    return len(targets) > 1 and isinstance(first, str) and all(entry == first for entry in targets)
 
 
 def has_trigger_node(targets: Any) -> bool:
@@ -420,9 +431,14 @@ def resolve_nodes(
     )
     if target == QUORUM_SAFE:
         disturbed = view.isolated | view.in_transition
-        unavailable = {n for n in view.nodes if not view.is_running(n) or n in disturbed}
+        unavailable = {
+            node for node in view.nodes if not view.is_running(node) or node in disturbed
+        }
         if len(unavailable) >= (len(view.nodes) - 1) // 2:
+            # One more failure would cost the majority, so only unavailable nodes qualify.
             pool = tuple(node for node in pool if node in unavailable)
+
+    # Avoid nodes that are in transition, if there are enough others.
     count = min(resolve_count(target, len(view.nodes)), len(pool))
     settled = tuple(node for node in pool if node not in view.in_transition)
     return tuple(sorted(rng.sample(settled if len(settled) >= count else pool, count)))
@@ -510,7 +526,11 @@ def _find_role_holders(role: str, view: ClusterView) -> Sequence[NodeId]:
     """
     if role == "follower":
         leaders = set(view.nodes_with_role("leader"))
-        return [n for n in view.nodes if n in view.up and n not in leaders]
+        return [node for node in view.nodes if node in view.up and node not in leaders]
     holders = view.nodes_with_role(role)
-    in_this_service = [node for node in holders if node in view.nodes] if view.services else []
-    return in_this_service or holders or (view.managers if role == "manager" else ())
+    if not holders:
+        return view.managers if role == "manager" else ()
+    in_this_service = [node for node in holders if node in view.nodes]
+    if view.services and in_this_service:
+        return in_this_service
+    return holders
