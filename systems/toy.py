@@ -151,7 +151,7 @@ class ToyNode(NodeStateMachine):
 
     def __init__(self, node_id: NodeId, members: Sequence[NodeId]) -> None:
         self.node_id = node_id
-        self.peers = tuple(m for m in members if m != node_id)
+        self.peers = tuple(member for member in members if member != node_id)
         self.seq = 0
         self.last_write_by_key: dict[Any, ToyWrite] = {}
         # For detecting duplicate requests.
@@ -206,8 +206,11 @@ class ToyNode(NodeStateMachine):
 
     def dump(self) -> NodeState:
         """Return the log of writes, and each key's last version and value."""
-        log = [[w.seq, w.key, w.value] for w in self.log]
-        state = sorted(([w.key, w.seq, w.value] for w in self.last_write_by_key.values()), key=repr)
+        log = [[write.seq, write.key, write.value] for write in self.log]
+        state = sorted(
+            ([write.key, write.seq, write.value] for write in self.last_write_by_key.values()),
+            key=repr,
+        )
         return make_node_state(log, state)
 
     # -- choice of primary --
@@ -227,7 +230,7 @@ class ToyNode(NodeStateMachine):
             effects.append(ReportState("role", {"role": role, "epoch": 0}))
             self.unacked.clear()
             self.in_sync.clear()
-        for backup in [b for b in self.unacked if b not in alive]:
+        for backup in [peer for peer in self.unacked if peer not in alive]:
             self.in_sync.discard(backup)
             effects += self._reply_to_acked(self.unacked.pop(backup).values())
         if self.primary == self.node_id:
@@ -352,7 +355,7 @@ class ToyNode(NodeStateMachine):
         self.last_write_by_client = {}
         self.last_rejection = {}
         self.log = []
-        for write in sorted(state.writes, key=lambda w: w.seq):
+        for write in sorted(state.writes, key=lambda write: write.seq):
             self._apply(write)
 
 

@@ -136,18 +136,17 @@ def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
     if node not in layout.removed:
         if chain_id is not None:
             return AdminDecision(done=layout.chains[chain_id].joining != node)
-        return AdminDecision(
-            done=not any(layout.is_under_replicated(n) for n in range(len(layout.chains)))
-        )
+        needs_spare = any(map(layout.is_under_replicated, range(len(layout.chains))))
+        return AdminDecision(done=not needs_spare)
     target_lengths = list(layout.target_lengths)
     shrunk = [
-        n
-        for n, initial_length in enumerate(initial_layout.target_lengths)
-        if target_lengths[n] < initial_length
+        index
+        for index, initial_length in enumerate(initial_layout.target_lengths)
+        if target_lengths[index] < initial_length
     ]
     if shrunk:  # Otherwise, the node was a spare when it was removed.
         target_lengths[chain_id if chain_id in shrunk else shrunk[0]] += 1
-    removed = tuple(n for n in layout.removed if n != node)
+    removed = tuple(other for other in layout.removed if other != node)
     return AdminDecision(
         next_layout=replace(
             layout,
@@ -177,11 +176,9 @@ def _begin_move(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any
             and low <= migration.first_slot
             and migration.end_slot <= high + 1
         )
-        return (
-            AdminDecision(done=True, value=_describe_migration(migration))
-            if is_requested
-            else AdminDecision()
-        )
+        if is_requested:
+            return AdminDecision(done=True, value=_describe_migration(migration))
+        return AdminDecision()
     slots = [slot for slot in range(low, high + 1) if layout.slot_owner(slot) != target]
     if not slots:
         return AdminDecision(done=True, value=[])
@@ -215,11 +212,9 @@ def _validate_slot_range(layout: ClusterLayout, value: Any) -> str:
     except (TypeError, ValueError):
         is_valid = False
     valid_ranges = f"slots 0 to {NUM_SLOTS - 1}, chains 0 to {len(layout.chains) - 1}"
-    return (
-        ""
-        if is_valid
-        else f"expected [first slot, last slot, chain], {valid_ranges}, got {value!r}"
-    )
+    if is_valid:
+        return ""
+    return f"expected [first slot, last slot, chain], {valid_ranges}, got {value!r}"
 
 
 _ADMIN_HANDLERS: dict[str, Callable[[ClusterLayout, ClusterLayout, Any], AdminDecision]] = {

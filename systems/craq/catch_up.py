@@ -152,11 +152,9 @@ class ReplicaCatchUp:
         effects = [*node.request_lease(now), *node.commit_at_tail(now)]
         deferred = self.deferred_sync
         self.deferred_sync = None
-        return (
-            effects + self.on_log_sync_request(node.position.successor, deferred, now)
-            if deferred
-            else effects
-        )
+        if deferred:
+            return effects + self.on_log_sync_request(node.position.successor, deferred, now)
+        return effects
 
     # -- state transfer: from the tail to a spare, or from the successor to a joining head --
 

@@ -306,7 +306,7 @@ class ChainReplica:
             `(appended entries, has_gap)`. If earlier entries are missing, nothing is appended.
         """
         last_seq = self.store.last_seq
-        new_entries = tuple(e for e in entries if e.seq > last_seq)
+        new_entries = tuple(entry for entry in entries if entry.seq > last_seq)
         if new_entries and new_entries[0].seq != last_seq + 1:
             return (), True
         self.store.extend(new_entries)

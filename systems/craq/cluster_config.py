@@ -24,7 +24,12 @@ from weaklink.harness.history.node_state import NodeId
 NUM_SLOTS = 64
 NO_CHAIN = -1  # The chain ID that stands for no chain.
 NO_DISK = 0  # The disk ID of a node that has yet to be registered.
-HEAD, MIDDLE, TAIL = JOIN_POSITIONS = ("head", "middle", "tail")  # Where a node can join.
+
+# Where a node can join a chain.
+HEAD = "head"
+MIDDLE = "middle"
+TAIL = "tail"
+JOIN_POSITIONS = (HEAD, MIDDLE, TAIL)
 
 
 class ChainConfig(Struct, frozen=True, array_like=True):
@@ -105,11 +110,10 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
 
     def chain_id_for_key(self, key: Any) -> int:
         """Return the ID of the chain that owns `key`, or NO_CHAIN if no layout is known."""
-        return (
-            self.slot_ranges[0][1]
-            if len(self.slot_ranges) == 1
-            else self.slot_owner(key_to_slot(key))
-        )
+        if len(self.slot_ranges) == 1:  # One chain owns all slots, so the key needs no hashing.
+            _, owner = self.slot_ranges[0]
+            return owner
+        return self.slot_owner(key_to_slot(key))
 
     def slot_owner(self, slot: int) -> int:
         """Return the ID of the chain that owns `slot`, or NO_CHAIN if no layout is known."""
@@ -125,7 +129,10 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
 
     def chain_id_for_node(self, node: NodeId) -> int | None:
         """Return the ID of the chain that contains `node`, or None if it is in no chain."""
-        return next((n for n, config in enumerate(self.chains) if node in config.nodes), None)
+        for chain_id, config in enumerate(self.chains):
+            if node in config.nodes:
+                return chain_id
+        return None
 
     def members(self) -> tuple[NodeId, ...]:
         """Return the nodes of all chains. Spares are not included."""
@@ -153,7 +160,9 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
         if not under_replicated or node in self.removed:
             return NO_CHAIN
         members = self.members()
-        spares = [n for n in all_nodes if n not in members and n not in self.removed]
+        spares = [
+            other for other in all_nodes if other not in members and other not in self.removed
+        ]
         return under_replicated[spares.index(node) % len(under_replicated)]
 
     def with_new_epoch(
@@ -227,9 +236,8 @@ def initial_layout(nodes: Sequence[NodeId], num_chains: int = 1, spares: int = 0
         ChainConfig(chain_id + 1, tuple(members[start:end]))
         for chain_id, (start, end) in enumerate(_split_evenly(len(members), num_chains))
     )
-    return ClusterLayout(
-        num_chains, configs, initial_slot_ranges(num_chains), tuple(len(c.nodes) for c in configs)
-    )
+    target_lengths = tuple(len(config.nodes) for config in configs)
+    return ClusterLayout(num_chains, configs, initial_slot_ranges(num_chains), target_lengths)
 
 
 @lru_cache

@@ -185,9 +185,13 @@ class ChainInvariants:
 
         Every up-to-date member of the source chain must have the handover in its log.
         """
-        for migration_id in self.slot_checker.unmatched_takeovers if self.slot_checker else ():
+        if self.slot_checker is None:
+            return
+        for migration_id in self.slot_checker.unmatched_takeovers:
             migrations = [layout.migration for layout in self.layouts.values()]
-            migration = next((m for m in migrations if m and m.id == migration_id), None)
+            migration = next(
+                (known for known in migrations if known and known.id == migration_id), None
+            )
             for node in nodes:
                 is_source = migration is not None and node.position.chain_id == migration.source
                 if (
@@ -432,17 +436,19 @@ class SlotOwnershipChecker:
         """
         handed_over = self._handovers.get(migration_id)
         chunks = self._takeovers.get(migration_id, ())
-        takeovers = [entry.migration for entry in chunks]
-        if handed_over is None or not any(
-            isinstance(m, SlotTakeover) and m.is_last for m in takeovers
-        ):
+        takeovers = [
+            entry.migration for entry in chunks if isinstance(entry.migration, SlotTakeover)
+        ]
+        if handed_over is None or not any(takeover.is_last for takeover in takeovers):
             return
-        keys = {w.key: (w.version, w.value) for entry in chunks for w in entry.writes}
+
+        keys = {
+            write.key: (write.version, write.value) for entry in chunks for write in entry.writes
+        }
         request_ids = {
-            d.client: d.id
-            for m in takeovers
-            if isinstance(m, SlotTakeover)
-            for d in m.completed_requests
+            request.client: request.id
+            for takeover in takeovers
+            for request in takeover.completed_requests
         }
         for label, expected, actual in (
             ("keys", handed_over.keys, keys),
@@ -475,14 +481,16 @@ def compute_migrated_state(log: Sequence[ChainEntry], handover: SlotHandover) ->
     last_requests: dict[str, tuple[int, bool]] = {}
     for entry in log:
         is_open = entry.txn_phase is not None and entry.txn_phase.is_open
-        if entry.client and entry.id >= last_requests.get(entry.client, (0, False))[0]:
+        last_id, _ = last_requests.get(entry.client, (0, False))
+        if entry.client and entry.id >= last_id:
             last_requests[entry.client] = (entry.id, is_open)
-        for write in () if is_open else entry.writes:
-            keys[write.key] = (write.version, write.value)
+        if not is_open:
+            for write in entry.writes:
+                keys[write.key] = (write.version, write.value)
         if isinstance(entry.migration, SlotTakeover):
             for request in entry.migration.completed_requests:
-                known = last_requests.get(request.client, (-1, False))
-                if request.id > known[0] or (request.id == known[0] and request.has_reply):
+                last_id, _ = last_requests.get(request.client, (-1, False))
+                if request.id > last_id or (request.id == last_id and request.has_reply):
                     last_requests[request.client] = (request.id, False)
         elif isinstance(entry.migration, SlotHandover):
             handed_slots = range(entry.migration.first_slot, entry.migration.end_slot)
@@ -491,7 +499,8 @@ def compute_migrated_state(log: Sequence[ChainEntry], handover: SlotHandover) ->
             }
     migrating_slots = range(handover.first_slot, handover.end_slot)
     completed_ids = {
-        client: request_id - is_open for client, (request_id, is_open) in last_requests.items()
+        client: request_id - 1 if is_open else request_id
+        for client, (request_id, is_open) in last_requests.items()
     }
     return MigratedState(
         {key: value for key, value in keys.items() if key_to_slot(key) in migrating_slots},
@@ -528,12 +537,17 @@ def describe_entry(entry: ChainEntry) -> str:
         )
     if entry.error:
         parts.append(f"error {entry.error!r}")
-    writes = ", ".join(f"{w.key}={w.value!r} as version {w.version}" for w in entry.writes)
+    writes = ", ".join(
+        f"{write.key}={write.value!r} as version {write.version}" for write in entry.writes
+    )
     parts.append(f"writes {writes or 'nothing'}")
     return f"entry {entry.seq} ({'; '.join(parts)})"
 
 
 def describe_entry_pair(first: ChainEntry, second: ChainEntry) -> tuple[str, str]:
     """Describe two different entries, in full if their short descriptions would be identical."""
-    texts = describe_entry(first), describe_entry(second)
-    return texts if texts[0] != texts[1] else (str(first), str(second))
+    first_text = describe_entry(first)
+    second_text = describe_entry(second)
+    if first_text == second_text:
+        return str(first), str(second)
+    return first_text, second_text

@@ -113,11 +113,9 @@ class ChainManager:
             return self._on_lease_request(source, message, now)
         if isinstance(message, DiskProbeReply):
             return self._on_probe_reply(source, message, now)
-        return (
-            self._on_admin_request(source, message, now)
-            if isinstance(message, CraqAdminRequest)
-            else ()
-        )
+        if isinstance(message, CraqAdminRequest):
+            return self._on_admin_request(source, message, now)
+        return ()
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Reconfigure a chain if necessary, and schedule the next tick."""
@@ -167,7 +165,8 @@ class ChainManager:
         self.request_numbers[node, request.incarnation] = request.number
         self.lease_requests[node] = request
         if not self.layout.accepts_disk(node, request.disk_id):
-            # Without waiting for the next tick, once a single write can register all members.
+            # Once all members have reported, one write can register all their disks. Do that now,
+            # instead of at the next tick.
             has_heard_all = all(member in self.lease_requests for member in self.layout.members())
             return self._register_disks(now) if has_heard_all else []
         if request.sent_at - request.last_acked_at < self.timeouts.failure_timeout:
@@ -380,9 +379,9 @@ class ChainManager:
             if node in config.nodes or not is_assigned:
                 continue
             if self._is_healthy(node, now) and self._are_fully_connected((*config.nodes, node)):
-                return self.layout.with_new_epoch(
-                    chain_id, insert_node(config.nodes, node, self.join_position), node
-                ).with_disks({node: request.disk_id})
+                members = insert_node(config.nodes, node, self.join_position)
+                next_layout = self.layout.with_new_epoch(chain_id, members, node)
+                return next_layout.with_disks({node: request.disk_id})
         return None
 
     def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:

@@ -210,7 +210,9 @@ class CraqNode(ChainReplica):
             effects += self.link.tick(self.store.log, self.store.committed_seq, now)
         if self.store.open_txns and self.is_active_head:
             effects += self.two_phase_commit.tick(now)
-        return effects + self.migrator.advance(now) if self.layout.migration else effects
+        if self.layout.migration:
+            return effects + self.migrator.advance(now)
+        return effects
 
     def _clamp_timestamps(self, now: Nanos) -> None:
         """Keep a clock that was set back from postponing timeouts until it has caught up."""
@@ -340,11 +342,9 @@ class CraqNode(ChainReplica):
                     effects += self.two_phase_commit.on_phase_committed(entry, entry.txn_phase, now)
         if self.layout.migration:
             effects += self.migrator.advance(now)
-        return (
-            effects + self.read_path.answer_deferred_queries(now)
-            if self.read_path.deferred_queries
-            else effects
-        )
+        if self.read_path.deferred_queries:
+            return effects + self.read_path.answer_deferred_queries(now)
+        return effects
 
     # -- the manager: leases and configurations --
 
@@ -373,11 +373,9 @@ class CraqNode(ChainReplica):
 
     def _refresh_layout(self, now: Nanos) -> list[Effect]:
         """Request the manager's newer layout, at most once per MIN_REFRESH_INTERVAL."""
-        return (
-            self.request_lease(now)
-            if now - self.last_lease_request_at >= MIN_REFRESH_INTERVAL
-            else []
-        )
+        if now - self.last_lease_request_at >= MIN_REFRESH_INTERVAL:
+            return self.request_lease(now)
+        return []
 
     def _on_lease_grant(self, grant: LeaseGrant, now: Nanos) -> list[Effect]:
         """Adopt the layout in a manager's grant, and extend this node's lease if one is granted.
@@ -449,7 +447,7 @@ class CraqNode(ChainReplica):
                 "role",
                 {"role": position.role, "epoch": self.layout.version, "group": position.chain_id},
             ),
-            *(Send(r.client, Redirect(r.id, self.layout)) for r in waiting),
+            *(Send(request.client, Redirect(request.id, self.layout)) for request in waiting),
             *self.catch_up.request_missing(),
         ]
         if config.joining == self.node_id:

@@ -175,11 +175,11 @@ class SlotMigrator:
         state = self._committed_handover(migration)
         if state is None:
             return []
-        chunks_received = self.acked_progress[1] if self.acked_progress[0] == migration.id else 0
-        chunk = self.make_chunk(
-            migration, state, min(chunks_received + 1, self._count_chunks(state))
-        )
-        return [Send(node.layout.chains[migration.target].nodes[0], chunk)]
+        acked_migration_id, acked_chunks = self.acked_progress
+        chunks_received = acked_chunks if acked_migration_id == migration.id else 0
+        chunk_number = min(chunks_received + 1, self._count_chunks(state))
+        target_head = node.layout.chains[migration.target].nodes[0]
+        return [Send(target_head, self.make_chunk(migration, state, chunk_number))]
 
     def _can_hand_over(self, migration: SlotMigration) -> bool:
         return not any(migration.includes_slot(key_to_slot(key)) for key in self.node.store.locks)
@@ -261,8 +261,6 @@ class SlotMigrator:
     def count_received_chunks(self, migration_id: int) -> int:
         """Return the number of chunks of a migration that are in the log."""
         entry = self.node.store.takeovers.get(migration_id)
-        return (
-            entry.migration.chunk_number
-            if entry and isinstance(entry.migration, SlotTakeover)
-            else 0
-        )
+        if entry and isinstance(entry.migration, SlotTakeover):
+            return entry.migration.chunk_number
+        return 0

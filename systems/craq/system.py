@@ -194,6 +194,7 @@ class Craq(StateMachineSystem):
         if nodes - spares < chains:
             message = f"{nodes} nodes are too few for {chains} chains and {spares} spares"
             raise OptionError(("spares" if spares else "chains",), message, OptionCode.CONFLICT)
+
         self.nodes = node_names(nodes)
         self.initial_layout = initial_layout(self.nodes, chains, spares)
         hints = dict.fromkeys(MIGRATION_OPERATIONS, "`chains: 2` or more") if chains == 1 else {}
@@ -204,6 +205,7 @@ class Craq(StateMachineSystem):
             enabling_options=hints,
             chains=tuple(config.nodes for config in self.initial_layout.chains),
         )
+
         self.join_position = options.join
         self.manager_nodes = node_names(options.managers, "m")
         self.zookeeper_servers = node_names(ensemble, "z")
@@ -213,6 +215,7 @@ class Craq(StateMachineSystem):
         self.node_type: type[Any] = RegisteredCraqNode if ensemble else CraqNode
         self.manager_type: type[Any] = ElectedManager if ensemble else ChainManager
         self.session_timeout = options.session_timeout
+
         self.apportioned = options.apportioned
         is_strong = options.read_mode == STRONG
         if not is_strong:
@@ -223,6 +226,7 @@ class Craq(StateMachineSystem):
         self.capabilities = declare_craq_faults(
             self.capabilities, self.staleness_bound, options.lease_margin
         )
+
         self.timeout = options.timeout
         self.timeouts = CraqTimeouts(
             options.heartbeat,
@@ -346,7 +350,9 @@ class CraqClient:
         """Execute one operation, retrying until a node replies (see harness.client.coroutine)."""
         self.request_id += 1
         f, key, value = _op_to_request_fields(op)
-        routing_key = value[0][1] if f == TXN and value else key
+        routing_key = key
+        if f == TXN and value:  # A transaction goes to the chain that owns its first key.
+            routing_key = value[0][1]
         is_first_attempt = True
         while True:
             config = self.layout.chain_for_key(routing_key)
@@ -413,6 +419,7 @@ class CraqClient:
 
 def _op_to_request_fields(op: Op) -> tuple[str, Any, Any]:
     """Return the `(f, key, value)` of the request that a client sends for `op`."""
+    # A transaction whose only micro-operation is `["r", key, None]` is sent as a plain read.
     if op.f == TXN and len(op.value) == 1 and op.value[0][0] == "r":
         return "read", op.value[0][1], None
     return op.f, None if op.key is UNSET else op.key, op.value

@@ -157,11 +157,9 @@ class TwoPhaseCommit:
             return []
         if isinstance(message, TxnPrepare):
             return self._on_prepare(message, now)
-        return (
-            self._on_vote(message, now)
-            if isinstance(message, TxnVote)
-            else self._on_decision(message, now)
-        )
+        if isinstance(message, TxnVote):
+            return self._on_vote(message, now)
+        return self._on_decision(message, now)
 
     def _on_prepare(self, prepare: TxnPrepare, now: Nanos) -> list[Effect]:
         """As a participant, lock the transaction's keys and log PREPARE, or else vote no.
@@ -173,11 +171,9 @@ class TwoPhaseCommit:
         txn_id = (prepare.client, prepare.id)
         open_entry = store.open_txns.get(txn_id)
         if open_entry is not None and open_entry.txn_phase is not None:
-            return (
-                self._send_vote(open_entry, open_entry.txn_phase)
-                if open_entry.seq <= store.committed_seq
-                else []
-            )
+            if open_entry.seq <= store.committed_seq:
+                return self._send_vote(open_entry, open_entry.txn_phase)
+            return []
         last_request = store.last_requests.get(prepare.client)
         if txn_id in store.finished_txns or (
             last_request is not None and last_request.id >= prepare.id
@@ -208,11 +204,9 @@ class TwoPhaseCommit:
         if entry is None:
             final_entry = store.finished_txns.get(txn_id)
             is_committed = final_entry is not None and final_entry.seq <= store.committed_seq
-            return (
-                self._send_decision(vote.participant, final_entry)
-                if is_committed and final_entry
-                else []
-            )
+            if is_committed and final_entry:
+                return self._send_decision(vote.participant, final_entry)
+            return []
         assert entry.txn_phase is not None
         if vote.error:
             return self._decide(entry, entry.txn_phase, vote.error, now)

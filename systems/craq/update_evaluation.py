@@ -44,7 +44,9 @@ def request_keys(f: str, key: Any, value: Any) -> tuple[Any, ...]:
     For a transaction, they come from the micro-operations in `value`. Otherwise there is only
     `key`.
     """
-    return tuple(dict.fromkeys(micro_op[1] for micro_op in value)) if f == TXN and value else (key,)
+    if f == TXN and value:
+        return tuple(dict.fromkeys(micro_op[1] for micro_op in value))
+    return (key,)
 
 
 def evaluate_update(
@@ -88,7 +90,7 @@ def evaluate_txn(micro_ops: Sequence[Any], latest_version: LatestVersionLookup) 
     except UpdateRejectedError as error:
         return UpdateOutcome((), None, 0, str(error))
     return UpdateOutcome(
-        tuple(VersionedWrite(k, versions[k] + 1, values[k]) for k in written), results
+        tuple(VersionedWrite(key, versions[key] + 1, values[key]) for key in written), results
     )
 
 

@@ -50,14 +50,14 @@ class KeyVersions:
             self.value = self.dirty.pop(version)
             self.version = version
             if self.dirty:
-                for older in [v for v in self.dirty if v < version]:
+                for older in [number for number in self.dirty if number < version]:
                     del self.dirty[older]
 
     def install_migrated(self, version: int, value: Any) -> None:
         """Set the clean version to one that the key's previous chain committed."""
         self.version = version
         self.value = value
-        for older in [v for v in self.dirty if v <= version]:
+        for older in [number for number in self.dirty if number <= version]:
             del self.dirty[older]
 
 
@@ -160,11 +160,8 @@ class VersionedStore:
             tuple(sorted(writes, key=lambda write: repr(write.key))),
             tuple(sorted(requests, key=lambda request: request.client)),
         )
-        self.migrated_slots.update(
-            dict.fromkeys(
-                range(handover.first_slot, handover.end_slot), SlotOwnership(entry.seq, False)
-            )
-        )
+        for slot in range(handover.first_slot, handover.end_slot):
+            self.migrated_slots[slot] = SlotOwnership(entry.seq, False)
 
     def apply_takeover(self, entry: ChainEntry, takeover: SlotTakeover) -> None:
         """Apply one chunk of a migration that moves hash slots to this chain.
@@ -181,22 +178,20 @@ class VersionedStore:
                 or known.id < request.id
                 or (known.id == request.id and request.has_reply)
             ):
-                reply_fields = (
-                    request.value,
-                    request.version,
-                    request.error,
-                    None if request.has_reply else FINISHED_ELSEWHERE,
+                self.last_requests[request.client] = ChainEntry(
+                    entry.seq,
+                    entry.epoch,
+                    request.client,
+                    request.id,
+                    writes=(),
+                    value=request.value,
+                    version=request.version,
+                    error=request.error,
+                    txn_phase=None if request.has_reply else FINISHED_ELSEWHERE,
                 )
-                placeholder = ChainEntry(
-                    entry.seq, entry.epoch, request.client, request.id, (), *reply_fields
-                )
-                self.last_requests[request.client] = placeholder
         if takeover.is_last:
-            self.migrated_slots.update(
-                dict.fromkeys(
-                    range(takeover.first_slot, takeover.end_slot), SlotOwnership(entry.seq, True)
-                )
-            )
+            for slot in range(takeover.first_slot, takeover.end_slot):
+                self.migrated_slots[slot] = SlotOwnership(entry.seq, True)
 
     def _apply_txn_phase(self, entry: ChainEntry, txn_phase: TxnPhase) -> None:
         """Lock the keys of a transaction that begins, or unlock those of one that ends."""
@@ -296,6 +291,7 @@ class VersionedStore:
             self.log[:last_seq], {entry.client for entry in removed if entry.client}
         )
         if last_seq < self.committed_seq or not _are_plain_writes(removed) or last_requests is None:
+            # These entries cannot be undone one by one, so rebuild the store from its log.
             log = self.log[:last_seq]
             committed_seq = min(self.committed_seq, last_seq)
             self.__init__()  # type: ignore[misc]
@@ -336,10 +332,18 @@ class VersionedStore:
     def dump(self) -> NodeState:
         """Return the committed log, and each key's committed version and value."""
         log = [
-            [e.seq, [[w.key, w.version, w.value] for w in e.writes], e.error]
-            for e in self.log[: self.committed_seq]
+            [
+                entry.seq,
+                [[write.key, write.version, write.value] for write in entry.writes],
+                entry.error,
+            ]
+            for entry in self.log[: self.committed_seq]
         ]
-        state = ([k, v.version, v.value] for k, v in self.versions_by_key.items() if v.version)
+        state = (
+            [key, versions.version, versions.value]
+            for key, versions in self.versions_by_key.items()
+            if versions.version
+        )
         return make_node_state(log, sorted(state, key=repr))
 
 
@@ -355,7 +359,8 @@ def _to_completed_request(entry: ChainEntry) -> CompletedRequest:
         return CompletedRequest(
             entry.client, entry.id, True, entry.value, entry.version, entry.error
         )
-    return CompletedRequest(entry.client, entry.id - txn_phase.is_open, False)
+    request_id = entry.id - 1 if txn_phase.is_open else entry.id
+    return CompletedRequest(entry.client, request_id, has_reply=False)
 
 
 def _are_plain_writes(entries: Iterable[ChainEntry]) -> bool:

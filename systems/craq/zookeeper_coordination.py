@@ -395,15 +395,15 @@ class ElectedManager(ChainManager):
         """
         if event.f == "session":
             has_ended = event.value in ("expired", "closed")
-            return (
-                [*self._become_standby(), SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
-                if has_ended
-                else []
-            )
+            if has_ended:
+                return [*self._become_standby(), SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
+            return []
         _, path = event.value
         if path == NODES_PATH:
             return self._watch_nodes(now) if self.is_leader else []
-        return [] if self.is_leader or path != LEADER_PATH else self._campaign(now)
+        if path == LEADER_PATH and not self.is_leader:
+            return self._campaign(now)
+        return []
 
     # -- the manager's own lease --
 

@@ -130,22 +130,34 @@ def _make_tree_topology(fanout: int) -> Any:
 
     The function takes `(node index, node count)`. The indexes that it returns may be out of range.
     """
-    return lambda i, n: [(i - 1) // fanout, *range(i * fanout + 1, (i + 1) * fanout + 1)]
+
+    def list_neighbors(index: int, node_count: int) -> list[int]:
+        parent = (index - 1) // fanout
+        first_child = index * fanout + 1
+        return [parent, *range(first_child, first_child + fanout)]
+
+    return list_neighbors
 
 
 def _list_grid_neighbors(index: int, node_count: int) -> list[int]:
     """Return the indexes of a node's neighbors in a square grid; some may be out of range."""
     side = next(side for side in range(1, node_count + 1) if side * side >= node_count)
-    row = [index - 1] * (index % side > 0) + [index + 1] * (index % side < side - 1)
-    return [index - side, *row, index + side]
+    column = index % side
+    neighbors = [index - side]
+    if column > 0:
+        neighbors.append(index - 1)
+    if column < side - 1:
+        neighbors.append(index + 1)
+    neighbors.append(index + side)
+    return neighbors
 
 
 # Each function maps (node index, node count) to neighbor indexes, some of which may be out of
 # range.
 TOPOLOGIES: Mapping[str, Any] = {
     "grid": _list_grid_neighbors,
-    "line": lambda i, n: [i - 1, i + 1],
-    "total": lambda i, n: [j for j in range(n) if j != i],
+    "line": lambda index, node_count: [index - 1, index + 1],
+    "total": lambda index, node_count: [other for other in range(node_count) if other != index],
     "tree": _make_tree_topology(2),
     "tree2": _make_tree_topology(2),
     "tree3": _make_tree_topology(3),
@@ -163,8 +175,12 @@ def build_topology(topology: str, nodes: Sequence[NodeId]) -> dict[NodeId, list[
     >>> build_topology("tree2", ["n0", "n1", "n2", "n3", "n4"])["n1"]
     ['n0', 'n3', 'n4']
     """
-    n = len(nodes)
+    node_count = len(nodes)
     return {
-        node: [nodes[j] for j in TOPOLOGIES[topology](i, n) if 0 <= j < n]
-        for i, node in enumerate(nodes)
+        node: [
+            nodes[neighbor]
+            for neighbor in TOPOLOGIES[topology](index, node_count)
+            if 0 <= neighbor < node_count
+        ]
+        for index, node in enumerate(nodes)
     }

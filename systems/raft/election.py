@@ -53,10 +53,8 @@ class RaftElection:
         """
         raft = self.raft
         min_timeout = raft.timeouts.election
-        self._last_contact, self._randomized_timeout = (
-            now,
-            min_timeout + raft.rng.randrange(min_timeout),
-        )
+        self._last_contact = now
+        self._randomized_timeout = min_timeout + raft.rng.randrange(min_timeout)
         is_unenrolled = raft.identity.kind == UNENROLLED
         delay = raft.timeouts.heartbeat if is_unenrolled else self._randomized_timeout
         raft.effects.append(SetTimer(ELECTION_TIMER, delay))
@@ -152,9 +150,11 @@ class RaftElection:
         if reply.term > raft.term and not (reply.pre_vote and reply.granted):
             raft.become_follower(reply.term, None, now)
             return
-        role, term = (PRE_CANDIDATE, raft.term + 1) if reply.pre_vote else (CANDIDATE, raft.term)
-        if not reply.granted or raft.role != role or reply.term != term:
+        expected_role = PRE_CANDIDATE if reply.pre_vote else CANDIDATE
+        expected_term = raft.term + 1 if reply.pre_vote else raft.term
+        if not reply.granted or raft.role != expected_role or reply.term != expected_term:
             return
+
         self._votes.add(source)
         if self._has_majority():
             if reply.pre_vote:
@@ -178,7 +178,7 @@ class RaftElection:
             return
         if self.is_leader_sticky(now) and not request.is_transfer:
             # Deny the vote without adopting the candidate's term.
-            raft.send(source, RequestVoteReply(raft.term, False, False))
+            raft.send(source, RequestVoteReply(raft.term, granted=False, pre_vote=False))
             return
         if request.term > raft.term:
             raft.become_follower(request.term, None, now)
@@ -187,7 +187,7 @@ class RaftElection:
         if granted:
             raft.grant_vote(source)
             self._last_contact = now
-        raft.send(source, RequestVoteReply(raft.term, granted, False))
+        raft.send(source, RequestVoteReply(raft.term, granted, pre_vote=False))
 
     def _decide_pre_vote(self, request: RequestVote, now: Nanos) -> RequestVoteReply:
         """Grant a pre-vote unless a leader is alive or the candidate's log is behind."""
@@ -196,7 +196,7 @@ class RaftElection:
         has_live_leader = raft.role == LEADER or (raft.leader is not None and is_contact_recent)
         has_live_leader = has_live_leader or self.is_leader_sticky(now)
         granted = request.term > raft.term and not has_live_leader and self._can_vote_for(request)
-        return RequestVoteReply(request.term if granted else raft.term, granted, True)
+        return RequestVoteReply(request.term if granted else raft.term, granted, pre_vote=True)
 
     def is_leader_sticky(self, now: Nanos) -> bool:
         """Return whether this node must deny votes because it heard from a leader recently.
@@ -220,7 +220,5 @@ class RaftElection:
 
     def is_log_up_to_date(self, request: RequestVote) -> bool:
         """Return whether the candidate's log is at least as up-to-date (Raft paper, 5.4.1)."""
-        return (request.last_log_term, request.last_log_index) >= (
-            self.raft.log.last_term,
-            self.raft.log.last_index,
-        )
+        log = self.raft.log
+        return (request.last_log_term, request.last_log_index) >= (log.last_term, log.last_index)

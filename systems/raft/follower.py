@@ -118,16 +118,16 @@ class RaftFollower(Generic[CommandT]):
         """
         raft = self._raft
         log = self._raft.log
-        skip = 0
+        matching_count = 0
         if prev_index < log.last_index:
             for entry in entries:
-                if not log.has_entry(prev_index + skip + 1, entry.term):
+                if not log.has_entry(prev_index + matching_count + 1, entry.term):
                     break
-                skip += 1
-        if skip == len(entries):
+                matching_count += 1
+        if matching_count == len(entries):
             return
-        first_index = prev_index + skip + 1
-        new_entries = entries[skip:]
+        first_index = prev_index + matching_count + 1
+        new_entries = entries[matching_count:]
         assert first_index > raft.commit_index, (
             f"{raft.node_id} would overwrite committed entry {first_index}"
         )

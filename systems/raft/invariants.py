@@ -114,11 +114,11 @@ class RaftInvariants:
                 code="raft-term-behind-log",
                 node=node,
             )
-        if (last_index, last_term) == (
-            progress.last_index,
-            progress.last_term,
-        ) and last_index <= progress.commit_index:
+
+        is_unchanged = last_index == progress.last_index and last_term == progress.last_term
+        if is_unchanged and last_index <= progress.commit_index:
             return
+
         is_extension = log.has_entry(progress.last_index, progress.last_term)
         start = max(
             progress.last_index - _RECHECKED_ENTRIES if is_extension else 0,
@@ -145,6 +145,7 @@ class RaftInvariants:
             prev_term = entry.term
         progress.last_index = last_index
         progress.last_term = last_term
+
         for config in raft.config_log.configs:
             index = config.index
             if index > log.snapshot_index and not (

@@ -17,7 +17,11 @@ from msgspec.structs import asdict
 
 from weaklink.systems.raft.message import RaftEntry
 
-READ, WRITE, APPEND = "r", "w", "append"  # The micro-operations of a transaction.
+# The micro-operations of a transaction.
+READ = "r"
+WRITE = "w"
+APPEND = "append"
+
 # Per client. This must be at least the number of requests that a client has outstanding.
 MAX_CACHED_RESULTS = 32
 
@@ -141,7 +145,11 @@ class KvStateMachine:
             if f == APPEND and not _is_list(staged[key]):
                 return KvResult(staged[key], False)
             if f != READ:
-                staged[key] = value if f == WRITE else [*(staged[key] or ()), value]
+                if f == WRITE:
+                    staged[key] = value
+                else:
+                    elements = staged[key] or ()
+                    staged[key] = [*elements, value]
             results.append([f, key, staged[key] if f == READ else value])
         for key in dict.fromkeys(key for f, key, _ in micro_ops if f != READ):
             self._set(key, staged[key])
@@ -153,7 +161,8 @@ class KvStateMachine:
 
     def dump_state(self) -> list[list[Any]]:
         """Return all `[key, value]` pairs, sorted by key."""
-        return [[k, self.values[k]] for k in sorted(self.values, key=lambda k: (str(type(k)), k))]
+        keys = sorted(self.values, key=lambda key: (str(type(key)), key))  # Types may be mixed.
+        return [[key, self.values[key]] for key in keys]
 
     def snapshot(self) -> Iterator[bytes]:
         """Capture the values and the deduplication table, as lazily encoded chunks."""

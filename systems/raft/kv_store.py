@@ -354,9 +354,13 @@ class KvReplica(ReplicatedService):
                 self._propose_or_forward(source, write)
         reads = self._reads_awaiting_index
         self._reads_awaiting_index = {}
-        for pending in {(read[0], read[1].seq): read for read in reads.values()}.values():
-            if self.now - pending[2] <= FORWARD_RETRY_WINDOW:
-                self._start_read(pending)
+        distinct_reads = {
+            (source, read.seq): (source, read, received_at)
+            for source, read, received_at in reads.values()
+        }
+        for source, read, received_at in distinct_reads.values():
+            if self.now - received_at <= FORWARD_RETRY_WINDOW:
+                self._start_read((source, read, received_at))
 
     def _send_reply(self, to: NodeId, seq: int, applied: AppliedRequest) -> None:
         self.send(to, KvReply(seq, applied.position, applied.result))

@@ -72,7 +72,8 @@ class RaftLeader(Generic[CommandT]):
         peers = raft.config.peers(raft.node_id)
         self._removed_nodes += [node for node in old_progress if node not in peers]
         self.progress = {
-            n: old_progress.get(n) or FollowerProgress(raft.log.last_index + 1, now) for n in peers
+            peer: old_progress.get(peer) or FollowerProgress(raft.log.last_index + 1, now)
+            for peer in peers
         }
 
     # --- the log
@@ -120,10 +121,13 @@ class RaftLeader(Generic[CommandT]):
         raft = self.raft
         self._now = now
         cutoff = now - 2 * raft.timeouts.election
-        contact_times = [now if p is None else p.last_heard_at for p in self._voter_progress()]
+        contact_times = [
+            now if voter is None else voter.last_heard_at for voter in self._voter_progress()
+        ]
         if sum(heard_at >= cutoff for heard_at in contact_times) < raft.config.majority:
             raft.become_follower(raft.term, None, now)
             return
+
         self.reconfigurator.on_heartbeat(now)
         if not raft.has_leader_role:
             return
@@ -182,6 +186,7 @@ class RaftLeader(Generic[CommandT]):
             or progress.next_index <= self.raft.log.snapshot_index
         ):
             return  # The rejection is outdated, or a snapshot transfer is in progress.
+        # The leader probes backward, so a later rejection has a lower index.
         if not progress.accept_if_newer(message.round, -message.prev_log_index):
             return
         progress.next_index = max(
@@ -249,15 +254,14 @@ class RaftLeader(Generic[CommandT]):
         chunks = raft.snapshot_chunks
         chunk_index = min(progress.chunks_installed, len(chunks) - 1)
         request = InstallSnapshot(
-            *(
-                raft.term,
-                log.snapshot_index,
-                log.snapshot_term,
-                chunk_index,
-                len(chunks),
-                chunks[chunk_index],
-            ),
-            *(self._reads.round, raft.config_log.config_at(log.snapshot_index)),
+            term=raft.term,
+            last_included_index=log.snapshot_index,
+            last_included_term=log.snapshot_term,
+            chunk_index=chunk_index,
+            total_chunks=len(chunks),
+            chunk=chunks[chunk_index],
+            round=self._reads.round,
+            config=raft.config_log.config_at(log.snapshot_index),
         )
         raft.send(node, request)
 
@@ -277,11 +281,11 @@ class RaftLeader(Generic[CommandT]):
             # The follower will reject this heartbeat, but its reply still proves contact.
             prev_index = raft.log.snapshot_index
             with_entries = False
-        entries = (
-            self._limit_batch_size(raft.log.entries_after(prev_index, self.max_batch_entries))
-            if with_entries
-            else ()
-        )
+
+        entries: tuple[RaftEntry[CommandT], ...] = ()
+        if with_entries:
+            unsent = raft.log.entries_after(prev_index, self.max_batch_entries)
+            entries = self._limit_batch_size(unsent)
         if entries:
             progress.next_index += len(entries)
             progress.inflight += 1
@@ -300,7 +304,8 @@ class RaftLeader(Generic[CommandT]):
             return entries
         bytes_left = self.raft.limits.append_bytes
         for i, entry in enumerate(entries):
-            bytes_left -= 0 if entry.command is None else self.raft.estimate_size(entry.command)
+            if entry.command is not None:
+                bytes_left -= self.raft.estimate_size(entry.command)
             if bytes_left < 0:
                 return entries[: max(1, i)]
         return entries
@@ -309,7 +314,8 @@ class RaftLeader(Generic[CommandT]):
         """Return whether a responsive follower has not yet been sent the entry at `index`."""
         cutoff = now - 3 * self.raft.timeouts.heartbeat
         return any(
-            p.next_index <= index and p.last_heard_at >= cutoff for p in self.progress.values()
+            progress.next_index <= index and progress.last_heard_at >= cutoff
+            for progress in self.progress.values()
         )
 
     # --- majorities
@@ -327,11 +333,9 @@ class RaftLeader(Generic[CommandT]):
                 voter_progress.append(None)
             else:
                 progress = self.progress[node]
-                voter_progress.append(
-                    progress
-                    if progress.disk_id in (None, disk_id)
-                    else FollowerProgress(0, LONG_AGO)
-                )
+                if progress.disk_id not in (None, disk_id):
+                    progress = FollowerProgress(0, LONG_AGO)
+                voter_progress.append(progress)
         return voter_progress
 
     def quorum_size(self) -> int:
@@ -341,7 +345,8 @@ class RaftLeader(Generic[CommandT]):
     def quorum_match_index(self) -> int:
         """Return the highest index that is stored on a majority of voters."""
         match_indexes = sorted(
-            self.raft.log.last_index if p is None else p.match_index for p in self._voter_progress()
+            self.raft.log.last_index if voter is None else voter.match_index
+            for voter in self._voter_progress()
         )
         return match_indexes[len(match_indexes) - self.quorum_size()]
 
@@ -407,7 +412,7 @@ class RaftLeader(Generic[CommandT]):
     def is_lease_valid(self, now: Nanos) -> bool:
         """Return whether the lease covers `now`, without changing any state."""
         round_starts = sorted(
-            now if p is None else p.acked_round_start for p in self._voter_progress()
+            now if voter is None else voter.acked_round_start for voter in self._voter_progress()
         )
         return self._lease.is_valid(round_starts[len(round_starts) - self.quorum_size()], now)
 
@@ -455,7 +460,8 @@ class RaftLeader(Generic[CommandT]):
     def quorum_round(self) -> int:
         """Return the latest heartbeat round that a majority has acknowledged."""
         rounds = sorted(
-            self._reads.round if p is None else p.acked_round for p in self._voter_progress()
+            self._reads.round if voter is None else voter.acked_round
+            for voter in self._voter_progress()
         )
         return rounds[len(rounds) - self.quorum_size()]
 

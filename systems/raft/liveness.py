@@ -144,6 +144,7 @@ def _find_intact_voters(rafts: RaftNodes, config: RaftConfiguration) -> set[Node
 def _has_connected_majority(
     running: RaftNodes, configs: Sequence[RaftConfiguration], health: ClusterHealth
 ) -> bool:
+    """Return whether some fully connected group of nodes is a majority in all of `configs`."""
     quorums = [(_find_intact_voters(running, config), config.majority) for config in configs]
     groups = [set(running)]
     while groups:

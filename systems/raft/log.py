@@ -34,11 +34,9 @@ class RaftLog(Generic[CommandT]):
 
     def term_at(self, index: int) -> int:
         """Return the term at `index`, which must be from `snapshot_index` to `last_index`."""
-        return (
-            self.snapshot_term
-            if index == self.snapshot_index
-            else self.entries[index - self.snapshot_index - 1].term
-        )
+        if index == self.snapshot_index:
+            return self.snapshot_term
+        return self.entries[index - self.snapshot_index - 1].term
 
     def entry_at(self, index: int) -> RaftEntry[CommandT]:
         """Return the entry at `index`, which must be in the log and after the snapshot."""
@@ -114,11 +112,10 @@ class ConfigurationLog:
 
     def config_at(self, index: int) -> RaftConfiguration:
         """Return the configuration that was active at `index`, or else the oldest one known."""
-        return next(
-            config
-            for config in reversed(self._configs)
-            if config.index <= index or config is self._configs[0]
-        )
+        for config in reversed(self._configs):
+            if config.index <= index:
+                return config
+        return self._configs[0]
 
     def previous_config(self) -> RaftConfiguration:
         """Return the configuration before the current one, or the current one if it is first."""

@@ -259,20 +259,19 @@ class RaftNode(Generic[CommandT]):
         `chunks` is the serialized state machine. It is also stored as the node's current snapshot.
         """
         log = self.log
-        peer_disk_ids = dict(self.identity.peer_disk_ids)
         self.snapshot_chunks = chunks
         config = self.config_log.config_at(log.snapshot_index)
-        identity = self.identity.record
         return SnapshotRecord(
-            *(
-                self.term,
-                self.voted_for,
-                log.snapshot_index,
-                log.snapshot_term,
-                chunks,
-                self.uncompacted_entries(),
-            ),
-            *(config, identity, peer_disk_ids, self.archived_log),
+            term=self.term,
+            voted_for=self.voted_for,
+            snapshot_index=log.snapshot_index,
+            snapshot_term=log.snapshot_term,
+            chunks=chunks,
+            entries=self.uncompacted_entries(),
+            config=config,
+            identity=self.identity.record,
+            peer_disk_ids=dict(self.identity.peer_disk_ids),
+            archived_log=self.archived_log,
         )
 
     def uncompacted_entries(self) -> tuple[RaftEntry[CommandT], ...]:
@@ -312,7 +311,8 @@ class RaftNode(Generic[CommandT]):
     def become_leader(self, now: Nanos) -> None:
         """Become the leader of the current term."""
         self.persist_hard_state()
-        self.role, self.leader = LEADER, self.node_id
+        self.role = LEADER
+        self.leader = self.node_id
         self._report_role()
         self._leader_state = self.leader_type(self, now)
         self._leader_state.start(now)

@@ -21,7 +21,9 @@ class ReadIndexQueue:
         self.round = 0  # The current heartbeat round, which every AppendEntries carries.
         # Reads that wait for the leader's first commit in its term.
         self._deferred: list[PendingReadIndex] = []
+        # (read, read index) for the reads that wait for the next round to begin.
         self._queued: list[tuple[PendingReadIndex, int]] = []
+        # (round, read, read index) for the reads whose round has begun, oldest first.
         self._in_flight: deque[tuple[int, PendingReadIndex, int]] = deque()
 
     def defer(self, read: PendingReadIndex) -> None:
@@ -59,8 +61,11 @@ class ReadIndexQueue:
         on the leader itself.
         """
         reads: list[tuple[NodeId | None, int, int]] = []
-        while self._in_flight and self._in_flight[0][0] <= confirmed_round:
-            _, (requester, token), position = self._in_flight.popleft()
+        while self._in_flight:
+            round_, (requester, token), position = self._in_flight[0]
+            if round_ > confirmed_round:
+                break
+            self._in_flight.popleft()
             reads.append((requester, token, position))
         return reads
 
@@ -100,10 +105,9 @@ class LeaderLease:
         """
         if not self.duration:
             return
-        for expired_round in [
-            r for r, started_at in self._round_starts.items() if started_at + self.duration < now
-        ]:
-            del self._round_starts[expired_round]
+        for old_round, started_at in list(self._round_starts.items()):
+            if started_at + self.duration < now:
+                del self._round_starts[old_round]
         self._round_starts[round_] = now
 
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:

@@ -58,11 +58,9 @@ class RaftReconfigurator:
             return self._add_node(node, now)
         if action == "remove-node":
             return self._remove_node(node, now)
-        return (
-            self._transfer_leadership(node, now)
-            if action == "transfer"
-            else f"unknown admin action {action}"
-        )
+        if action == "transfer":
+            return self._transfer_leadership(node, now)
+        return f"unknown admin action {action}"
 
     @property
     def _config(self) -> RaftConfiguration:
@@ -117,21 +115,18 @@ class RaftReconfigurator:
         disk_id = progress.disk_id
         if node == self._transferee and progress.match_index == raft.log.last_index:
             self._leader.send_timeout_now(node)
-        if (
-            disk_id is None
-            or disk_id < 0
-            or not raft.is_active_leader
-            or not self._is_config_committed()
-        ):
+
+        if disk_id is None or disk_id < 0:
+            return  # The follower does not know yet whether it has its original disk.
+        if not raft.is_active_leader or not self._is_config_committed():
             return
+
         config = self._config
         if node in config.learners:
-            if progress.match_index >= max(
-                config.index, raft.commit_index - raft.limits.promotion_lag
-            ):
-                self._leader.propose_config(
-                    with_voter(config, node, disk_id, self._next_index()), now
-                )
+            required_index = max(config.index, raft.commit_index - raft.limits.promotion_lag)
+            if progress.match_index >= required_index:
+                promoted = with_voter(config, node, disk_id, self._next_index())
+                self._leader.propose_config(promoted, now)
         elif disk_id and config.voters.get(node, disk_id) != disk_id and len(config.voters) > 1:
             self._leader.propose_config(with_learner(config, node, self._next_index()), now)
 
@@ -144,7 +139,8 @@ class RaftReconfigurator:
         raft = self._leader.raft
         if raft.node_id not in self._config.voters and self._is_config_committed():
             if raft.is_active_leader:
-                raft.leader, self._transfer_deadline = None, now + raft.timeouts.election
+                raft.leader = None
+                self._transfer_deadline = now + raft.timeouts.election
             self._transferee = self._pick_transferee()
         if self._transferee is None:
             return
@@ -190,5 +186,5 @@ class RaftReconfigurator:
 
     def _pick_transferee(self) -> NodeId | None:
         """Return the other voter with the highest match index, or None if there is none."""
-        voters = [n for n in self._config.voters if n in self._leader.progress]
-        return max(voters, key=lambda n: self._leader.progress[n].match_index, default=None)
+        voters = [node for node in self._config.voters if node in self._leader.progress]
+        return max(voters, key=lambda node: self._leader.progress[node].match_index, default=None)

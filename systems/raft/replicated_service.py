@@ -399,10 +399,8 @@ class ReplicatedService(NodeStateMachine):
         self.machine.restore(chunks)
         self.last_applied = raft.log.snapshot_index
         self.applied_position = make_position(raft.log.snapshot_term, raft.log.snapshot_index)
-        self._first_digest_index, self._digests = (
-            self.last_applied,
-            array("Q", (self.machine.digest,)),
-        )
+        self._first_digest_index = self.last_applied
+        self._digests = array("Q", (self.machine.digest,))
         if raft.archived_log and not self._archived_entries:  # From an earlier incarnation.
             self._archived_entries = [
                 entry for batch in raft.archived_log for entry in msgpack.decode(batch)

@@ -655,7 +655,7 @@ class ZkSessionClient:
         outcome. Its ZooKeeper session is then abandoned, because all later writes of the session
         depend on that write.
         """
-        deadlines = self._deadlines
+        deadlines = self._deadlines  # (deadline, token) pairs, earliest first.
         while deadlines and deadlines[0][0] <= now:
             _, token = deadlines.popleft()
             pending = self._pending_ops.get(token)
@@ -674,6 +674,8 @@ class ZkSessionClient:
                 completion = info(pending.op, "timeout", session=session, seq=seq, node=link.server)
                 self._complete(token, completion)
                 link.abandon_session("connection-lost", fail_over=True)
+
+        # Set the timer for the earliest operation that is still pending.
         while deadlines and deadlines[0][1] not in self._pending_ops:
             deadlines.popleft()
         self._is_deadline_timer_set = bool(deadlines)
@@ -738,11 +740,9 @@ class ZkSessionClient:
         else:
             write = SetData(path, new, _stat_to_dict(stat)["version"])
         result = (yield write, False).result
-        return (
-            self._complete_failed_write(op, result)
-            if isinstance(result, ZkFailure)
-            else ok(op, op.value)
-        )
+        if isinstance(result, ZkFailure):
+            return self._complete_failed_write(op, result)
+        return ok(op, op.value)
 
     def _run_query(self, op: Op) -> ZkOpCoroutine:
         """Execute an exists, getData or getChildren operation, which may set a watch."""
@@ -759,16 +759,14 @@ class ZkSessionClient:
             return fail(
                 op, ["too-large", "the request exceeds the message size limit, and was not sent"]
             )
-        result = (yield write or Sync(), False).result
+        reply = yield write or Sync(), False
+        result = reply.result
         if isinstance(result, ZkFailure):
             return self._complete_failed_write(op, result)
         value = result.value
-        return ok(
-            op,
-            [_stat_to_dict(sub_result) for sub_result in value]
-            if op.f == "multi"
-            else _stat_to_dict(value),
-        )
+        if op.f == "multi":
+            return ok(op, [_stat_to_dict(sub_result) for sub_result in value])
+        return ok(op, _stat_to_dict(value))
 
     def _complete_failed_write(self, op: Op, result: ZkFailure) -> Op:
         """Return `op` completed with the error of a write that the server rejected.

@@ -205,7 +205,11 @@ def write_to_invocation(op: ZkWrite, session: str) -> tuple[str, Any]:
     if isinstance(op, Multi):
         return "multi", [_encode_multi_op(sub_op) for sub_op in op.ops]
     f, *value = _encode_multi_op(op)
-    return f, value[:2] if f == "create" and not value[2] else value
+    if f == "create":
+        path, data, flags = value
+        if not flags:
+            return f, [path, data]
+    return f, value
 
 
 def _encode_multi_op(op: Create | SetData | Delete | CheckVersion) -> list[Any]:

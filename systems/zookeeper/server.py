@@ -398,6 +398,8 @@ class ZooKeeperServer(ReplicatedService):
             if reason is not None:
                 self.send(source, SessionRejected(request.connection_id, reason))
                 return
+
+        # Drop this client's earlier attempts. A key is (session or client, connection ID).
         session_or_client = request.session or source
         for key in [
             k
@@ -417,14 +419,14 @@ class ZooKeeperServer(ReplicatedService):
         is new.
         """
         if not request.session:
-            candidates = (c for c in self.connections.values() if c.client == source)
-            return next((c for c in candidates if c.connection_id == request.connection_id), None)
+            for candidate in self.connections.values():
+                if candidate.client == source and candidate.connection_id == request.connection_id:
+                    return candidate
+            return None
         connection = self.connections.get(request.session)
-        return (
-            connection
-            if connection is not None and connection.connection_id >= request.connection_id
-            else None
-        )
+        if connection is not None and connection.connection_id >= request.connection_id:
+            return connection
+        return None
 
     def _rejection_reason(self, request: ConnectRequest) -> str | None:
         """Return why a client cannot resume its session on this server, or None if it can.
@@ -609,9 +611,9 @@ class ZooKeeperServer(ReplicatedService):
         request = queued.request
         if queued.is_write:
             applied = queued.applied or self._find_applied_write(connection, request.seq)
-            return (
-                None if applied is None else SessionReply(request.seq, applied.zxid, applied.result)
-            )
+            if applied is None:
+                return None
+            return SessionReply(request.seq, applied.zxid, applied.result)
         if isinstance(request.body, Sync):
             if queued.sync_zxid is None or position_to_index(queued.sync_zxid) > self.last_applied:
                 return None
@@ -737,7 +739,8 @@ class ZooKeeperServer(ReplicatedService):
         session = entry.client
         pending = self._pending_connects.pop((session, command.connection_id), None)
         if result.result == SESSION_EXPIRED and pending is not None:
-            self.send(pending[0], SessionRejected(command.connection_id, "expired"))
+            client, _ = pending
+            self.send(client, SessionRejected(command.connection_id, "expired"))
         if not isinstance(result.result, ZkSuccess):
             return
         connection = self.connections.get(session)
@@ -812,10 +815,16 @@ class ZooKeeperServer(ReplicatedService):
             for source, message in deferred:
                 self._on_forwarded(source, message)
         if self._syncs_awaiting_apply:
-            ready = [s for index, s in self._syncs_awaiting_apply if index <= self.last_applied]
+            ready = [
+                session
+                for index, session in self._syncs_awaiting_apply
+                if index <= self.last_applied
+            ]
             if ready:
                 self._syncs_awaiting_apply = [
-                    sync for sync in self._syncs_awaiting_apply if sync[0] > self.last_applied
+                    (index, session)
+                    for index, session in self._syncs_awaiting_apply
+                    if index > self.last_applied
                 ]
                 for session in dict.fromkeys(ready):
                     if connection := self.connections.get(session):
@@ -853,9 +862,9 @@ class ZooKeeperServer(ReplicatedService):
             if self.now - connection.last_heard_at > 2 * connection.timeout:
                 self._detach_session(connection.session)
         live_sessions = tuple(
-            c.session
-            for c in self.connections.values()
-            if c.last_heard_at >= previous_tick_at and not c.is_ended
+            connection.session
+            for connection in self.connections.values()
+            if connection.last_heard_at >= previous_tick_at and not connection.is_ended
         )
         if self.session_tracker is not None:
             if was_paused:

@@ -153,15 +153,10 @@ class ZooKeeperCommandSet:
             path = invocation.value[0] if _is_watch(invocation) else invocation.value
             return AccessSet((describe_children(path) if invocation.f == "getChildren" else path,))
         if invocation.f == "multi":
-            results = zip(invocation.value, completion.value, strict=True)
-            return AccessSet(
-                (),
-                tuple(
-                    change
-                    for sub_op, result in results
-                    for change in _describe_changes(sub_op[0], sub_op[1:], result)
-                ),
-            )
+            changes = []
+            for (f, *arguments), result in zip(invocation.value, completion.value, strict=True):
+                changes += _describe_changes(f, arguments, result)
+            return AccessSet((), tuple(changes))
         return AccessSet(
             (), tuple(_describe_changes(invocation.f, invocation.value, completion.value))
         )
@@ -335,13 +330,13 @@ def _format_failure(invocation: Op, completion: Op) -> str:
     if index is not None and f == "multi":
         f, *value = invocation.value[index]
     reason = _explain_error(code, f, value)
-    multi_note = f" (write {index + 1} of the multi; none was applied)" if index is not None else ""
+
     message = f"{reason} ({code})" if reason else ", ".join(map(str, [code, *details]))
-    return (
-        message
-        + multi_note
-        + (". The write may or may not have taken effect" if completion.type == INFO else "")
-    )
+    if index is not None:
+        message += f" (write {index + 1} of the multi; none was applied)"
+    if completion.type == INFO:
+        message += ". The write may or may not have taken effect"
+    return message
 
 
 def _explain_error(code: Any, f: str, value: Any) -> str:
@@ -356,7 +351,12 @@ def _format_data(completion: Op) -> str:
     data, stat = completion.value
     if isinstance(data, bytes):  # A third-party client wrote it.
         data = data.decode(errors="backslashreplace")
-    text = "(no data)" if data is None else str(data) if str(data).strip() else repr(data)
+    if data is None:
+        text = "(no data)"
+    elif str(data).strip():
+        text = str(data)
+    else:
+        text = repr(data)  # Quotes make blank data visible.
     return f"{text}   (version {stat['version']}, written at zxid {format_zxid(stat['mzxid'])})"
 
 
@@ -398,7 +398,10 @@ def _describe_changes(f: str, value: Any, result: Any) -> list[str]:
     if f not in ("create", "setData", "delete"):
         return []
     path = result[0] if f == "create" else value[0]
-    return [path] if f == "setData" else [path, describe_children(split_path(path)[0])]
+    if f == "setData":
+        return [path]
+    parent, _ = split_path(path)
+    return [path, describe_children(parent)]
 
 
 class StickySessionLink(SessionLink):

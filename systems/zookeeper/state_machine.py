@@ -251,21 +251,26 @@ class ZooKeeperStateMachine:
         return {
             "znodes": {
                 path: [
-                    z.data,
-                    z.czxid,
-                    z.mzxid,
-                    z.pzxid,
-                    z.version,
-                    z.cversion,
-                    z.ephemeral_owner,
-                    z.ctime,
-                    z.mtime,
+                    znode.data,
+                    znode.czxid,
+                    znode.mzxid,
+                    znode.pzxid,
+                    znode.version,
+                    znode.cversion,
+                    znode.ephemeral_owner,
+                    znode.ctime,
+                    znode.mtime,
                 ]
-                for path, z in sorted(znodes.items())
+                for path, znode in sorted(znodes.items())
             },
             "sessions": {
-                session_id: [s.timeout_ms, s.server, s.connection_id, s.last_write_seq]
-                for session_id, s in sorted(self.sessions.items())
+                session_id: [
+                    session.timeout_ms,
+                    session.server,
+                    session.connection_id,
+                    session.last_write_seq,
+                ]
+                for session_id, session in sorted(self.sessions.items())
             },
         }
 
@@ -334,9 +339,9 @@ def _encode_snapshot_chunks(
         )
     chunk: list[tuple[str, Znode]] = []
     size = 0
-    for item in znodes.items():
-        chunk.append(item)
-        size += item[1].data_length
+    for path, znode in znodes.items():
+        chunk.append((path, znode))
+        size += znode.data_length
         if len(chunk) >= limits.chunk_znodes or size >= MAX_CHUNK_BYTES:
             yield _encode(chunk)
             chunk = []
