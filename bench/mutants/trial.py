@@ -9,10 +9,12 @@ from __future__ import annotations
 import resource
 import sys
 import time
+from importlib import import_module
 from importlib.machinery import SourceFileLoader
+from importlib.util import find_spec
 from pathlib import Path
 from traceback import walk_tb
-from types import CodeType
+from types import CodeType, ModuleType
 
 import msgspec
 from msgspec import Struct
@@ -71,13 +73,22 @@ def _is_raised_in_system(error: Exception) -> bool:
     return any(module.startswith("weaklink.systems.") for module in modules)
 
 
+def _import_runner_module(package: str, name: str) -> ModuleType:
+    """Import a module of the runner. Up to commit 0dc94681, the runner had no subpackages."""
+    old_name = f"weaklink.harness.runner.{name}"
+    if find_spec(old_name):
+        return import_module(old_name)
+    return import_module(f"weaklink.harness.runner.{package}.{name}")
+
+
 def _search(request: TrialRequest) -> Detection | None:
     from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-    from weaklink.harness.runner.building.build import load_plan
-    from weaklink.harness.runner.plans import plan_loader
     from weaklink.harness.runner.run import run_plan
     from weaklink.harness.runner.run_options import RunOptions
     from weaklink.harness.search.random_plans import generate_plan, select_base_plans
+
+    load_plan = _import_runner_module("building", "build").load_plan
+    plan_loader = _import_runner_module("plans", "plan_loader")
 
     seeds = range(request.seed, request.seed + request.max_runs)
     if request.fault_free_plan:
