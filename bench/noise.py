@@ -39,7 +39,9 @@ def draw_plan(path: Path, rng: random.Random) -> dict[str, Any]:
         query = declared.get("eventually") or declared["always"]
         for key in ("within", "settle"):
             query.pop(key, None)
-    services = [name for name, it in plan["system"]["services"].items() if "stub" not in it]
+    services = [
+        name for name, service in plan["system"]["services"].items() if "stub" not in service
+    ]
     faults: list[dict[str, Any]] = [
         *(
             {"fault": name, "targets": rng.choice(services)}

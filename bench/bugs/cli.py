@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
@@ -102,9 +103,9 @@ def run_bug_search(
     if not only and not fuzz:
         variants = {name: bug for name, bug in variants.items() if not _is_rare(bug.variant)}
     _check_writable(results)
-    directory = results / "bugs" / (system + "-explored" * fuzz + "-from-outside" * black_box)
-    if fuzz and first_seed:
-        directory /= f"seed-{first_seed}"
+    directory = _choose_progress_directory(
+        results, system, first_seed, fuzz=fuzz, black_box=black_box
+    )
     code_hash = search.hash_sources(ROOT)
     variant_jobs = [
         *_make_search_jobs(variants, plans, seeds),
@@ -126,8 +127,10 @@ def run_bug_search(
     order = {job.row.name: index for index, job in enumerate(variant_jobs)}
     rows.sort(key=lambda row: order[row.name])
     echo("\n" + format_terminal_table(rows, seeds))
-    for command in _format_repro_commands(rows, variants, system * fuzz, black_box) if only else ():
-        echo(f"Reproduce: {command}")
+    if only:
+        fuzzed_system = system if fuzz else ""
+        for command in _format_repro_commands(rows, variants, fuzzed_system, black_box):
+            echo(f"Reproduce: {command}")
     if table_path is not None:
         table_path.write_text(format_markdown(system, rows, seeds))
     return EXIT_OK if all(_is_as_expected(row) for row in rows) else EXIT_FAILED
@@ -161,6 +164,21 @@ def _check_writable(results: Path) -> None:
         raise UserError(f"--results-dir {results}: {error.strerror}") from None
 
 
+def _choose_progress_directory(
+    results: Path, system: str, first_seed: int, *, fuzz: bool, black_box: bool
+) -> Path:
+    """Return where a search saves its progress. Each kind of search has a separate directory."""
+    name = system
+    if fuzz:
+        name += "-explored"
+    if black_box:
+        name += "-from-outside"
+    directory = results / "bugs" / name
+    if fuzz and first_seed:
+        directory /= f"seed-{first_seed}"
+    return directory
+
+
 def _format_repro_commands(
     rows: Sequence[BugTableRow],
     variants: Mapping[str, RegisteredVariant],
@@ -178,7 +196,8 @@ def _format_repro_commands(
         bug = variants[row.name]
         overrides = {f"{bug.plan_field}.bug": row.name}
         overrides |= {f"system.{key}": str(value) for key, value in bug.variant.options.items()}
-        overrides |= {"driver_options.invariants": "false"} if black_box else {}
+        if black_box:
+            overrides["driver_options.invariants"] = "false"
         set_flags = " ".join(f"--set {key}={value}" for key, value in overrides.items())
         if not fuzzed_system:
             flags = f"{set_flags} --seed {first_failure.seed}"
@@ -274,8 +293,11 @@ def _make_control_jobs(
 
     With `include_baseline`, the unmodified system also gets an equal part.
     """
-    harmless = {n: v for n, v in variants.items() if v.variant.kind == CORRECT}
-    runs_per_variant = -(-control_runs // max(1, len(harmless) + include_baseline))
+    harmless = {name: bug for name, bug in variants.items() if bug.variant.kind == CORRECT}
+    variant_count = len(harmless)
+    if include_baseline:
+        variant_count += 1
+    runs_per_variant = math.ceil(control_runs / max(1, variant_count))
     if not control_runs:
         return
     all_plans = tuple(map(_load_sim_plan, plans))

@@ -635,13 +635,14 @@ class OneKeyAtATime(CraqNode):
         effects = list(super().on_timer(name, now))
         deferred = self._deferred_writes
         self._deferred_writes = []
-        for write in deferred if self.position.is_head else ():
-            version = self.store.versions_for(write.key).latest_version + 1
-            entry = ChainEntry(
-                self.store.last_seq + 1, self.epoch, "", 0, (replace(write, version=version),)
-            )
-            self.store.append(entry)
-            effects += [*self.persist((entry,), now), *self._propagate((entry,), now)]
+        if self.position.is_head:
+            for write in deferred:
+                version = self.store.versions_for(write.key).latest_version + 1
+                entry = ChainEntry(
+                    self.store.last_seq + 1, self.epoch, "", 0, (replace(write, version=version),)
+                )
+                self.store.append(entry)
+                effects += [*self.persist((entry,), now), *self._propagate((entry,), now)]
         return effects
 
 

@@ -191,17 +191,14 @@ def summarize_trials(trials: Sequence[BugTrial], max_trials: int) -> TrialSummar
     by_search: dict[int, list[BugTrial]] = {}
     for trial in trials:
         by_search.setdefault(trial.search_index, []).append(trial)
-    finished = {
-        i: completed
-        for i, completed in sorted(by_search.items())
-        if _is_finished(completed, max_trials)
-    }
-    hits = tuple(
-        len(completed) for completed in finished.values() if any(t.failed_check for t in completed)
-    )
-    counts = [
-        len(ts) if any(t.failed_check for t in ts) else float("inf") for ts in finished.values()
+
+    finished = [
+        search for _, search in sorted(by_search.items()) if _is_finished(search, max_trials)
     ]
+    hits = tuple(len(search) for search in finished if any(trial.failed_check for trial in search))
+    # A search that missed the bug counts as infinitely long.
+    miss_count = len(finished) - len(hits)
+    counts = list[float](hits) + [float("inf")] * miss_count
     median_trials = median(counts) if counts else None
     return TrialSummary(
         searches=len(finished),

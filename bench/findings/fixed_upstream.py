@@ -158,7 +158,11 @@ def search_bug(bug: UpstreamBug, args: argparse.Namespace) -> Iterator[FuzzBatch
     if args.buggy:
         yield search(BUGGY, generate_fuzz_runs(bug, count()), 0)
     if args.fixed:
-        start = sum(it.runs for it in load_batches() if (it.bug, it.release) == (bug.name, FIXED))
+        start = sum(
+            batch.runs
+            for batch in load_batches()
+            if (batch.bug, batch.release) == (bug.name, FIXED)
+        )
         yield search(FIXED, generate_fuzz_runs(bug, range(start, start + args.fixed)), start)
 
 

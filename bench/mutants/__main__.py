@@ -45,7 +45,7 @@ def measure(group: str, log: Path, old: Path | None, seeds: tuple[int, ...], job
     checkouts = ({"old": old.resolve()} if old else {}) | {"new": ROOT}
     log.touch()
     measurements = msgspec.json.Decoder(SearchMeasurement).decode_lines(log.read_bytes())
-    finished = {(it.bug, it.seed, it.version) for it in measurements}
+    finished = {(search.bug, search.seed, search.version) for search in measurements}
     pool = ThreadPoolExecutor(jobs)
     try:
         searches = {

@@ -87,16 +87,16 @@ def summarize_measurements(measurements: Sequence[SearchMeasurement]) -> list[st
 
     A bug is hard if some search found it, and some search needed more than EASY_CPU_S.
     """
-    hard = {it.bug for it in measurements if it.detection}
-    hard &= {it.bug for it in measurements if it.cpu_s > EASY_CPU_S}
+    hard = {search.bug for search in measurements if search.detection}
+    hard &= {search.bug for search in measurements if search.cpu_s > EASY_CPU_S}
     by_version = defaultdict[str, list[SearchMeasurement]](list)
     for measurement in measurements:
         by_version[measurement.version].append(measurement)
     lines = []
     for version, searches in by_version.items():
-        hits = [it.bug for it in searches if it.detection]
+        hits = [search.bug for search in searches if search.detection]
         line = f"{version}: found {len(set(hits))} bugs, in {len(hits)} of {len(searches)} searches"
-        if times := [it.cpu_s for it in searches if it.bug in hard]:
+        if times := [search.cpu_s for search in searches if search.bug in hard]:
             line += f"; {geometric_mean(times):.1f} s for the {len(hard)} hard ones"
         lines.append(line)
     return lines

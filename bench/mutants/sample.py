@@ -79,7 +79,9 @@ def draw_sample(seed: int) -> Iterator[ProtocolMutant]:
             for edit in list_edits(path.read_text())
         ]
         Random(seed).shuffle(candidates)
-        survivors = (it for it in candidates if _survives(it.system, it.build_sources(ROOT)))
+        survivors = (
+            mutant for mutant in candidates if _survives(mutant.system, mutant.build_sources(ROOT))
+        )
         for index, mutant in enumerate(islice(survivors, len(GROUP_SEQUENCE))):
             name = f"{system}-{index:02}"
             group = GROUP_SEQUENCE[index]

@@ -50,11 +50,11 @@ def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
     tail_reads = sum(
         count_reads_by_node(run)[f"n{n}"] for run, n in zip(runs, CHAIN_LENGTHS, strict=True)
     )
-    writes = sum(len(item) for item in paths_by_run)
+    writes = sum(len(paths) for paths in paths_by_run)
     in_order = all(
-        list(nodes) == [f"n{i}" for i in range(1, n + 1)]
-        for item, n in zip(paths_by_run, CHAIN_LENGTHS, strict=True)
-        for nodes in item.values()
+        list(nodes) == [f"n{i}" for i in range(1, length + 1)]
+        for paths, length in zip(paths_by_run, CHAIN_LENGTHS, strict=True)
+        for nodes in paths.values()
     )
     return ClaimMeasurement(
         paper="writes enter at the head, pass through every node in order, and commit at the "
@@ -67,8 +67,11 @@ def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
         how=EXACT_COUNT,
         numbers_agree=in_order
         and reads == tail_reads
-        and all(item == 1 for item in head_sent)
-        and all(m == 2 * (n - 1) for n, m in zip(CHAIN_LENGTHS, leader_sent, strict=True)),
+        and all(sent == 1 for sent in head_sent)
+        and all(
+            sent == 2 * (length - 1)
+            for length, sent in zip(CHAIN_LENGTHS, leader_sent, strict=True)
+        ),
         conditions=(
             expect_verdict(runs, "linearizable"),
             require_evidence(writes > 0 and reads > 0, "no write or no read succeeded"),
@@ -234,7 +237,7 @@ def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
         for run in [*move_runs, *txn_runs]
         for op in run.history.faults
     )
-    per_chain = " and ".join(f"{n:,}" for _, n in sorted(own_replies.items()))
+    per_chain = " and ".join(f"{count:,}" for _, count in sorted(own_replies.items()))
     return ClaimMeasurement(
         paper="the configuration manager assigns keys to many chains",
         ours=f"two chains served {per_chain} operations on their own keys, and {misrouted} on "

@@ -37,7 +37,8 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
     latencies = {
         n: _count_latencies(runner.simulate("cr-latency", f"nodes={n}")) for n in (2, 3, 10)
     }
-    reads, writes = ({n: by_f[f] for n, by_f in latencies.items()} for f in ("read", "write"))
+    reads = {length: by_operation["read"] for length, by_operation in latencies.items()}
+    writes = {length: by_operation["write"] for length, by_operation in latencies.items()}
     return ClaimMeasurement(
         paper="t = 3: an update takes 94 ms, a query 7 ms",
         ours=f"t = 3: all {sum(writes[3].values())} updates take "
@@ -93,9 +94,11 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
     }
     _plot_throughput(runner, measured)
     never_worse = all(
-        c >= 0.98 * p
+        chain_rate >= 0.98 * primary_rate
         for n in CHAIN_LENGTHS
-        for c, p in zip(measured["chain", n], measured["primary", n], strict=True)
+        for chain_rate, primary_rate in zip(
+            measured["chain", n], measured["primary", n], strict=True
+        )
     )
     weak_speedups = [measured["weak", n][0] / measured["chain", n][0] for n in CHAIN_LENGTHS]
     crossovers = [_find_crossover(measured["weak", n], measured["chain", n]) for n in CHAIN_LENGTHS]
@@ -294,13 +297,19 @@ def _measure_recovery_phases(run: ExperimentRun) -> dict[str, float]:
         and event.target == chain[-1]
     ]
     replies = [
-        e for e in events if e.kind == "Reply" and not e.was_sent and e.message.epoch == epoch
+        event
+        for event in events
+        if event.kind == "Reply" and not event.was_sent and event.message.epoch == epoch
     ]
-    redirect_times = {id(e.message): e.time for e in events if e.kind == "Redirect" and e.was_sent}
+    redirect_times = {
+        id(event.message): event.time
+        for event in events
+        if event.kind == "Redirect" and event.was_sent
+    }
     redirect_delay = next(
-        e.time - redirect_times[id(e.message)]
-        for e in events
-        if e.kind == "Redirect" and not e.was_sent
+        event.time - redirect_times[id(event.message)]
+        for event in events
+        if event.kind == "Redirect" and not event.was_sent
     )
     return {
         "configured": (max(config_times) - start) / MS,

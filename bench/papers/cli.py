@@ -112,8 +112,9 @@ def _write_pages(rows: Sequence[ClaimRow], directory: Path, table_path: Path | N
     plot_dir = table_path.with_suffix("")
     plot_dir.mkdir(parents=True, exist_ok=True)
     for result in rows:
-        for name in result.found.plots if result.found else ():
-            shutil.copyfile(directory / name, plot_dir / name)
+        if result.found:
+            for name in result.found.plots:
+                shutil.copyfile(directory / name, plot_dir / name)
     table_path.write_text(report.format_markdown(rows, plot_dir.name))
     (plot_dir / "details.md").write_text(report.format_details(rows))
 
@@ -166,10 +167,8 @@ def _measure_and_save(directory: Path, name: str) -> ClaimRow:
     start_cpu = time.process_time()
     try:
         result = _measure_claim(claim, directory)
-        wall_s, cpu_s = (
-            round(time.monotonic() - start, 1),
-            round(time.process_time() - start_cpu, 1),
-        )
+        wall_s = round(time.monotonic() - start, 1)
+        cpu_s = round(time.process_time() - start_cpu, 1)
         result = msgspec.structs.replace(result, took_s=wall_s, cpu_s=cpu_s)
         write_atomic(_row_path(directory, name), msgspec.json.format(msgspec.json.encode(result)))
     except OSError as error:  # For example, a full disk.

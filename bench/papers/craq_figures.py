@@ -372,14 +372,18 @@ def _plot_latency(runner: ExperimentRunner, calls: dict[str, list[Call]]) -> Non
 # --- figures 10 to 12: read and write throughput during a node failure
 
 FAILURE_PLAN = "craq-failure"
-READERS_PER_NODE, WRITERS = 30, 8  # As in the plan.
-KILL_AT_S, RESTART_AT_S, END_S = 2, 4, 6  # As in the plan.
-BEFORE_FAILURE, DURING_FAILURE, AFTER_RECOVERY = (
-    MeasurementWindow(1 * SECOND, KILL_AT_S * SECOND),
-    # Start after the failed node's readers have moved to other nodes.
-    MeasurementWindow(KILL_AT_S * SECOND + 800 * MS, RESTART_AT_S * SECOND),
-    MeasurementWindow(RESTART_AT_S * SECOND + 500 * MS, END_S * SECOND),
-)
+
+# These values repeat those in the plan.
+READERS_PER_NODE = 30
+WRITERS = 8
+KILL_AT_S = 2
+RESTART_AT_S = 4
+END_S = 6
+
+BEFORE_FAILURE = MeasurementWindow(1 * SECOND, KILL_AT_S * SECOND)
+# Start after the failed node's readers have moved to other nodes.
+DURING_FAILURE = MeasurementWindow(KILL_AT_S * SECOND + 800 * MS, RESTART_AT_S * SECOND)
+AFTER_RECOVERY = MeasurementWindow(RESTART_AT_S * SECOND + 500 * MS, END_S * SECOND)
 COLORS = (plot.BLUE, plot.GREEN, plot.PURPLE)
 
 

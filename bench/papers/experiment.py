@@ -145,7 +145,9 @@ class ExperimentRunner:
         interpreter = Interpreter(generator, loaded.concurrency, ops.append)
         driver_result = built.driver.drive(config, interpreter, lambda status: None)
         history = History(ops, node_states=driver_result.node_states)
-        checkers = {name: it for name, it in built.checkers.items() if check or name in RUN_CHECKS}
+        checkers = {
+            name: checker for name, checker in built.checkers.items() if check or name in RUN_CHECKS
+        }
         results = CheckSuite(checkers, history).explain()
         verdicts = {
             name: compare_with_expected(name, result, loaded.expect)

@@ -20,7 +20,8 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
 
 SEEDS = range(1, 11)
-SLOW_FROM, SLOW_UNTIL = 5 * SECOND, 15 * SECOND  # As in the plans.
+SLOW_FROM = 5 * SECOND  # As in the plans.
+SLOW_UNTIL = 15 * SECOND  # As in the plans.
 DELAY_MS = 50.0
 SLOW_REPLICA_PLANS = {
     "chain": "slow-replica-chain",

@@ -31,7 +31,7 @@ def _simulate_lock(runner: ExperimentRunner, kind: str, clients: int) -> Experim
 def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
     runs = [(kind, _simulate_lock(runner, kind, n)) for kind in PLANS for n in CLIENT_COUNTS]
     counts = [{"kind": kind, **run.checks["messages"].data} for kind, run in runs]
-    measured = {(c["kind"], c["n"]): c["messages"] for c in counts}
+    measured = {(row["kind"], row["n"]): row["messages"] for row in counts}
     _plot_lock_messages(runner, measured)
     matches_formula = all(
         measured[kind, n] == expected_message_count(kind, n)
@@ -39,9 +39,9 @@ def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
         for n in CLIENT_COUNTS
     )
     matches_paper = all(
-        measured[kind, n] == m
+        measured[kind, n] == paper_count
         for kind, paper_counts in PAPER_COUNTS.items()
-        for n, m in paper_counts.items()
+        for n, paper_count in paper_counts.items()
     )
     return ClaimMeasurement(
         paper="simple: 15,050 (n = 100), 1,500,500 (n = 1,000); sequential: 597, 5,997",

@@ -16,10 +16,15 @@ from weaklink.harness.report.plots.palette import MUTED_COLOR, TEXT_COLOR
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-BLUE, RED, GREEN, PURPLE, ORANGE = "#0B63CE", "#D1495B", "#2A8C4A", "#7A4FBF", "#D9822B"
+BLUE = "#0B63CE"
+RED = "#D1495B"
+GREEN = "#2A8C4A"
+PURPLE = "#7A4FBF"
+ORANGE = "#D9822B"
 GRAY = "#6B7580"
 FAULT_BAND = "#F6DEDC"  # Shades the intervals in which a fault is active.
-WIDTH, HEIGHT = 620.0, 400.0  # In points.
+WIDTH = 620.0  # In points.
+HEIGHT = 400.0  # In points.
 
 
 @contextmanager

@@ -127,9 +127,8 @@ def _format_table(rows: Iterable[ClaimRow], plot_dir: str) -> list[str]:
         paper, measured, method = (
             (result.paper, result.ours, result.how) if result else ("", "", "")
         )
-        plot_links = " ".join(
-            f"[plot]({plot_dir}/{name})" for name in (result.plots if result else ())
-        )
+        plots = result.plots if result else ()
+        plot_links = " ".join(f"[plot]({plot_dir}/{name})" for name in plots)
         claim = f"[{row.name}]({plot_dir}/details.md#{row.name})"
         cells = (claim, row.source, paper, measured, method, plot_links, _format_status(row))
         lines.append("| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |")
@@ -145,8 +144,12 @@ def _format_status(row: ClaimRow) -> str:
 
 def _format_details_section(row: ClaimRow) -> str:
     plans = ", ".join(f"`{plan}`" for plan in row.plans)
-    note = row.found.note if row.found else f"Not measured: {row.conclusion.reason}"
-    plots = [f"\n![{row.name}]({name})" for name in (row.found.plots if row.found else ())]
+    if row.found:
+        note = row.found.note
+        plots = [f"\n![{row.name}]({name})" for name in row.found.plots]
+    else:
+        note = f"Not measured: {row.conclusion.reason}"
+        plots = []
     lines = [
         f"## {row.name}\n",
         f"{row.says} (Source: {row.source}.)\n",

@@ -72,14 +72,17 @@ def _fit_service_times(n: int) -> tuple[str, ...]:
 
 
 def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
-    curves = {n: _measure_curve(runner, n) for n in ENSEMBLE_SIZES}
+    curves = {size: _measure_curve(runner, size) for size in ENSEMBLE_SIZES}
     fitted = {
-        n: _measure_curve(runner, n, FITTED_READ_RATIOS, *_fit_service_times(n))
-        for n in FITTED_SIZES
+        size: _measure_curve(runner, size, FITTED_READ_RATIOS, *_fit_service_times(size))
+        for size in FITTED_SIZES
     }
-    reads = {n: curve[1.0] for n, curve in curves.items()}
-    writes = {n: curve[0.0] for n, curve in curves.items()}
-    crossovers = [find_crossover(curves[a], curves[b]) for a, b in pairwise(ENSEMBLE_SIZES)]
+    reads = {size: curve[1.0] for size, curve in curves.items()}
+    writes = {size: curve[0.0] for size, curve in curves.items()}
+    crossovers = [
+        find_crossover(curves[smaller], curves[larger])
+        for smaller, larger in pairwise(ENSEMBLE_SIZES)
+    ]
     fitted_crossover = find_crossover(*fitted.values())
     _plot_throughput(runner, curves, fitted)
     return ClaimMeasurement(
@@ -93,7 +96,10 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SERVICE_TIMES,
         numbers_agree=_is_within_tolerance(reads, PAPER_READS)
         and _is_within_tolerance(writes, PAPER_WRITES)
-        and all(reads[a] < reads[b] and writes[a] > writes[b] for a, b in pairwise(ENSEMBLE_SIZES))
+        and all(
+            reads[smaller] < reads[larger] and writes[smaller] > writes[larger]
+            for smaller, larger in pairwise(ENSEMBLE_SIZES)
+        )
         and all(crossover is not None for crossover in crossovers)
         and fitted_crossover is not None
         and abs(fitted_crossover - PAPER_CROSSOVER) <= CROSSOVER_TOLERANCE,
@@ -118,8 +124,14 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         "fit, the curves of larger ensembles cross at higher percentages of reads.",
         plots=("zookeeper-figure-5.png",),
         data={
-            "line": {str(n): {str(s): v for s, v in c.items()} for n, c in curves.items()},
-            "own": {str(n): {str(s): v for s, v in c.items()} for n, c in fitted.items()},
+            "line": {
+                str(size): {str(read_ratio): rate for read_ratio, rate in curve.items()}
+                for size, curve in curves.items()
+            },
+            "own": {
+                str(size): {str(read_ratio): rate for read_ratio, rate in curve.items()}
+                for size, curve in fitted.items()
+            },
         },
     )
 

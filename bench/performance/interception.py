@@ -31,14 +31,16 @@ REQUEST_HEADERS = (
 )
 RESPONSE_HEADERS = "Server: gunicorn\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT\r\nVary: Cookie\r\n"
 COLUMNS = ("id", "customer_id", "status", "total", "created_at")
-SELECT = "SELECT " + ", ".join(f'"orders"."{it}"' for it in COLUMNS) + ' FROM "orders" WHERE '
+SELECT = (
+    "SELECT " + ", ".join(f'"orders"."{column}"' for column in COLUMNS) + ' FROM "orders" WHERE '
+)
 
 
 def format_json_body(items: int, *, is_chunked: bool = False) -> str:
     body = json.dumps([dict.fromkeys(COLUMNS, "value")] * items)
     if not is_chunked:
         return f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}"
-    chunks = "".join(f"{len(it):x}\r\n{it}\r\n" for it in re.findall(".{0,4096}", body))
+    chunks = "".join(f"{len(chunk):x}\r\n{chunk}\r\n" for chunk in re.findall(".{0,4096}", body))
     return f"Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"
 
 
@@ -60,7 +62,7 @@ def encode_message(kind: str, body: str = "") -> bytes:
 
 
 def encode_values(*values: object) -> str:
-    return f"\0{len(values):c}" + "".join(f"\0\0\0{len(str(it)):c}{it}" for it in values)
+    return f"\0{len(values):c}" + "".join(f"\0\0\0{len(str(value)):c}{value}" for value in values)
 
 
 def encode_query(sql: str, value: int, *, is_extended: bool) -> bytes:
@@ -170,7 +172,9 @@ def main() -> None:
                 (measure(args.baseline, connections), measure(sys.executable, connections))
                 for _ in range(args.repeats)
             ]
-            old, new = (statistics.median(it) / requests * 1e6 for it in zip(*pairs, strict=True))
+            old, new = (
+                statistics.median(times) / requests * 1e6 for times in zip(*pairs, strict=True)
+            )
             row += f" {old:.0f} | {new:.0f} | {new / old:.2f} |"
         print(row, flush=True)
 

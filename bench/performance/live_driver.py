@@ -76,10 +76,13 @@ class ClosedLoopLoad:
     def _invoke_next(self, thread: int, now: Nanos) -> DriverCommand:
         is_read = self.rng.random() < self.read_ratio
         process = self.processes[thread]
-        self.write_count += not is_read
-        value = None if is_read else self.write_count
         key = self.rng.randrange(50)
-        op = invoke(self.functions[not is_read], value, process=process, key=key)
+        read_f, write_f = self.functions
+        if is_read:
+            op = invoke(read_f, None, process=process, key=key)
+        else:
+            self.write_count += 1
+            op = invoke(write_f, self.write_count, process=process, key=key)
         self.in_flight += 1
         self.invoke_times[process] = now
         self._record(op, now)

@@ -77,7 +77,7 @@ class ExampleDirectory:
             "BUG": "",
         }
         self._has_fuzz_command = any(
-            (checkout / "harness" / it).is_dir() for it in ("fuzz", "search")
+            (checkout / "harness" / package).is_dir() for package in ("fuzz", "search")
         )
         examples = path / "docs/examples"
         examples.mkdir(parents=True)

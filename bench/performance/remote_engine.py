@@ -31,7 +31,7 @@ REPETITIONS = 5
 
 def measure_example(name: str, sessions: list[engines.EngineSession]) -> None:
     """Print the number of right verdicts, and the median wall time, for each engine."""
-    plans = {it: it.copy_example(name) for it in sessions}
+    plans = {session: session.copy_example(name) for session in sessions}
     (variables, check) = ANOMALIES[name]
     runs = defaultdict[tuple[bool, str], list[tuple[bool, float]]](list)
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
@@ -55,16 +55,20 @@ def measure_example(name: str, sessions: list[engines.EngineSession]) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         (directory := Path(name)).chmod(0o755)
-        kinds = {it: engines.ENGINE_KINDS[it] for it in SITUATIONS}
+        kinds = {situation: engines.ENGINE_KINDS[situation] for situation in SITUATIONS}
         started = {
-            it: stack.enter_context(engines.start_engine(it, directory))
-            for it in set(kinds.values())
+            kind: stack.enter_context(engines.start_engine(kind, directory))
+            for kind in set(kinds.values())
         }
         sessions = [
             stack.enter_context(
-                closing(engines.EngineSession(started[kind], it, directory / f"client-{it}"))
+                closing(
+                    engines.EngineSession(
+                        started[kind], situation, directory / f"client-{situation}"
+                    )
+                )
             )
-            for it, kind in kinds.items()
+            for situation, kind in kinds.items()
         ]
         for example in sys.argv[1:] or ANOMALIES:
             measure_example(example, sessions)

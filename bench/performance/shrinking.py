@@ -144,7 +144,8 @@ def main() -> int:
             continue
         row, control_status, shrunk_plan = measure_shrinking(plan, args.cost, args.results)
         rows.append(row)
-        false_positives += control_status == EXIT_DESCRIPTIONS[EXIT_FAILED]
+        if control_status == EXIT_DESCRIPTIONS[EXIT_FAILED]:
+            false_positives += 1
         print(
             ROW_FORMAT.format(
                 name, *row, f"{control_status}; {shrunk_plan.path or 'no smaller plan'}"

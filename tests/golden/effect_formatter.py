@@ -64,8 +64,11 @@ class EffectFormatter:
         if isinstance(value, ClusterLayout):
             return self._format_layout(value)
         if isinstance(value, RaftConfiguration):
-            voters = " ".join(f"{n}{self._alias(m) if m else ''}" for n, m in value.voters.items())
-            learners = "".join(f" +{n}" for n in value.learners)
+            voters = " ".join(
+                f"{node}{self._alias(disk_id) if disk_id else ''}"
+                for node, disk_id in value.voters.items()
+            )
+            learners = "".join(f" +{node}" for node in value.learners)
             return f"{{{voters}{learners} at {value.index}}}"
         if isinstance(value, Struct):
             return self._format_struct(value)
@@ -73,7 +76,8 @@ class EffectFormatter:
             return f"<{len(value)} bytes>"
         if isinstance(value, dict):
             if field_name == "peer_disk_ids":
-                return f"{{{' '.join(f'{n}{self._alias(m)}' for n, m in value.items())}}}"
+                disks = [f"{node}{self._alias(disk_id)}" for node, disk_id in value.items()]
+                return "{" + " ".join(disks) + "}"
             is_stat = value.keys() >= {"czxid", "cversion"}
             return (
                 f"Stat({self._format_fields(value)})"
@@ -81,7 +85,7 @@ class EffectFormatter:
                 else f"{{{self._format_fields(value)}}}"
             )
         if isinstance(value, (list, tuple)):
-            return f"[{', '.join(self.format_value(v) for v in value)}]"
+            return f"[{', '.join(self.format_value(element) for element in value)}]"
         if field_name in ZXID_FIELDS and value:
             return f"{value >> INDEX_BITS}.{position_to_index(value)}"
         if field_name in RANDOM_FIELDS and isinstance(value, int) and value > 0:

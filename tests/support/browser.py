@@ -82,9 +82,10 @@ class Browser:
         problems = []
         for width in VIEWPORT_WIDTHS:
             with self.open(path, width) as page:
-                for scheme in COLOR_SCHEMES if screenshots else ():
-                    page.emulate_media(color_scheme=scheme)
-                    page.screenshot(path=f"{screenshots}-{width}-{scheme}.png", full_page=True)
+                if screenshots:
+                    for scheme in COLOR_SCHEMES:
+                        page.emulate_media(color_scheme=scheme)
+                        page.screenshot(path=f"{screenshots}-{width}-{scheme}.png", full_page=True)
                 page.evaluate("document.querySelectorAll('details').forEach(d => d.open = true)")
                 problems += [f"{width}: {problem}" for problem in find_layout_problems(page)]
                 for scheme in COLOR_SCHEMES:

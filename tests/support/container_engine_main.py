@@ -115,9 +115,11 @@ def expose_directories(directories: Iterable[Path]) -> None:
 
 def hide_directories(directories: Iterable[Path]) -> None:
     """Make these directories appear empty, except for those that contain the system's programs."""
-    programs = [Path(it) for it in get_docker_path().split(":")]
+    program_directories = [Path(directory) for directory in get_docker_path().split(":")]
     for path in sorted(directories):
-        if path.exists() and not any(it.is_relative_to(path) for it in programs):
+        if path.exists() and not any(
+            directory.is_relative_to(path) for directory in program_directories
+        ):
             mount_tmpfs(path, "1777")
 
 
@@ -279,4 +281,4 @@ def main(kind: str, cgroup: str, directories: Sequence[Path]) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], [Path(it) for it in sys.argv[3:]])
+    main(sys.argv[1], sys.argv[2], [Path(argument) for argument in sys.argv[3:]])

@@ -117,7 +117,7 @@ class PrintedRun(msgspec.Struct):
 
     @property
     def failed_checks(self) -> list[str]:
-        return [name for name, it in self.results.items() if it["verdict"] == "invalid"]
+        return [name for name, result in self.results.items() if result["verdict"] == "invalid"]
 
 
 def on_engines(*situations: str, ci: str = "") -> pytest.MarkDecorator:
@@ -178,7 +178,8 @@ class EngineSession:
     @property
     def environment(self) -> dict[str, str]:
         """The variables with which commands run."""
-        python, compose = [os.path.dirname(it) for it in (sys.executable, find_compose()[0])]
+        python = os.path.dirname(sys.executable)
+        compose = os.path.dirname(find_compose()[0])
         variables = {
             "PATH": f"{python}:{get_docker_path()}:{compose}",
             "HOME": ROOT_HOME if self.situation == DOCKER else USER_HOME,
@@ -246,16 +247,16 @@ class EngineSession:
         api = self.client.api
         tags = (tag for image in api.images() for tag in image["RepoTags"] or ())
         return {
-            *(f"container {it['Names'][0]}" for it in api.containers(all=True)),
-            *(f"network {it['Name']}" for it in api.networks()),
-            *(f"volume {it['Name']}" for it in api.volumes()["Volumes"] or ()),
+            *(f"container {container['Names'][0]}" for container in api.containers(all=True)),
+            *(f"network {network['Name']}" for network in api.networks()),
+            *(f"volume {volume['Name']}" for volume in api.volumes()["Volumes"] or ()),
             *(
                 f"image {tag}"
                 for tag in tags
                 if "weaklink-" in tag and not CACHED_IMAGE.search(tag)
             ),
             # After SIGKILL, Python's multiprocessing leaves the socket of its fork server.
-            *(f"file {it}" for it in self._temporary.iterdir() if not it.match("pymp-*")),
+            *(f"file {path}" for path in self._temporary.iterdir() if not path.match("pymp-*")),
             *self._describe_processes(),
         }
 
@@ -300,10 +301,12 @@ def _check_prerequisites(kind: str) -> None:
 
 def _list_runtime_directories() -> set[Path]:
     """Return the directories from which an ordinary user must be able to run Weaklink."""
-    paths = [Path(it) for it in (ROOT, sys.prefix, sys.base_prefix)]
+    paths = [Path(path) for path in (ROOT, sys.prefix, sys.base_prefix)]
     programs = [Path(find_compose()[0]), Path(sys.executable)]
-    programs += [it.parent / it.readlink() for it in programs if it.is_symlink()]
-    return {*(it.resolve() for it in paths), *(it.parent.resolve() for it in programs)}
+    programs += [
+        program.parent / program.readlink() for program in programs if program.is_symlink()
+    ]
+    return {*(path.resolve() for path in paths), *(path.parent.resolve() for path in programs)}
 
 
 def _connect(kind: str, cgroup: str, process: subprocess.Popen[bytes], log: Path) -> PrivateEngine:

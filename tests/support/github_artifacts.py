@@ -13,10 +13,12 @@ def copy_artifact(workspace: Path, path_input: str, destination: Path) -> None:
     symbolic links, omits hidden files, and rejects names that some file systems do not allow.
     """
     top, *exclusions = path_input.split()
-    excluded = {path for it in exclusions for path in workspace.glob(it.removeprefix("!"))}
+    excluded = {
+        path for pattern in exclusions for path in workspace.glob(pattern.removeprefix("!"))
+    }
 
     def ignore(directory: str, names: list[str]) -> list[str]:
-        return [it for it in names if it.startswith(".") or Path(directory, it) in excluded]
+        return [name for name in names if name.startswith(".") or Path(directory, name) in excluded]
 
     shutil.copytree(workspace / top, destination, ignore=ignore)
     assert not [path for path in destination.rglob("*") if set(path.name) & set('":<>|*?\r\n')]

@@ -82,7 +82,8 @@ def _generate_entries(rng: Random, atoms: tuple[str, ...], word: str) -> Iterato
 
 def generate_edn(rng: Random) -> str:
     """Return an EDN history, which is usually well-formed."""
-    tag, comma = rng.choice(["", "#jepsen.history.Op"]), rng.choice([", ", " ", ",\r\n "])
+    tag = rng.choice(["", "#jepsen.history.Op"])
+    comma = rng.choice([", ", " ", ",\r\n "])
     entries = [
         f"{tag}{{{comma.join(f':{name} {text}' for name, text in entry.items())}}}"
         for entry in _generate_entries(rng, EDN_ATOMS, ":{}")

@@ -85,5 +85,7 @@ def _search(tables: SearchTables) -> Iterator[Any]:
     for start, max_rows, mode in ((0, 2, TRUNCATE), (search.step_count // 2, 1, MERGE)):
         search.restore(search.window_start(start))
         status = search.run_slice(WORK_LIMIT, search.step_count, max_rows, mode, UNLIMITED, 4)
-        frontiers = [it.rows.tolist() for it in (*search.checkpoints(), search.checkpoint())]
+        frontiers = [
+            checkpoint.rows.tolist() for checkpoint in (*search.checkpoints(), search.checkpoint())
+        ]
         yield "frontier", status, search.step, search.is_lossy, frontiers

@@ -103,6 +103,8 @@ def format_failure(report: pytest.TestReport) -> list[str]:
     name = report.nodeid.rpartition("::")[2]
     seed = dict(report.user_properties).get("seed")
     command = [".venv/bin/pytest", shlex.quote(report.nodeid)]
-    command += ["--real"] * ("real" in report.keywords)
-    command += ["--seed", str(seed)] * (seed is not None)
+    if "real" in report.keywords:
+        command.append("--real")
+    if seed is not None:
+        command += ["--seed", str(seed)]
     return [f"failed: {name}", f" error: {error}", f" rerun: {' '.join(command)}"]

@@ -70,7 +70,9 @@ async def send_all(execution: ScriptExecution, hold_s: float = 0) -> list[str]:
 
 async def execute_and_abort(scenario: ScenarioClient) -> dict[str, list[str]]:
     """Execute each script. Then stop the first at its second request, in variations 0 and 1."""
-    lines = {it: await send_all(await scenario.start(it, 0), 0.15) for it in scenario.scripts}
+    lines = {
+        script: await send_all(await scenario.start(script, 0), 0.15) for script in scenario.scripts
+    }
     for variation in (0, 1):
         execution = await scenario.start(scenario.scripts[0], variation)
         login = await execution.next_request()

@@ -130,10 +130,12 @@ def _get_seeds(item: pytest.Item) -> Seeds:
     if _SEEDS_KEY not in item.stash:
         fixed_seed = item.config.getoption("--seed")
         nightly = item.config.stash.get(_NIGHTLY_BUDGET_KEY, None)
-        override = (
-            [fixed_seed] if fixed_seed is not None else nightly.fresh_seeds() if nightly else None
-        )
-        item.stash[_SEEDS_KEY] = Seeds(override)
+        if fixed_seed is not None:
+            item.stash[_SEEDS_KEY] = Seeds([fixed_seed])
+        elif nightly:
+            item.stash[_SEEDS_KEY] = Seeds(nightly.fresh_seeds())
+        else:
+            item.stash[_SEEDS_KEY] = Seeds(None)
     return item.stash[_SEEDS_KEY]
 
 
@@ -146,10 +148,11 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     test = pyfuncitem.obj
     arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}
     try:
-        if not is_hypothesis_test(test):
+        if is_hypothesis_test(test):
+            for seed in seeds(()):
+                hypothesis.seed(seed)(test)(**arguments)
+        else:
             test(**arguments)
-        for seed in seeds(()) if is_hypothesis_test(test) else ():
-            hypothesis.seed(seed)(test)(**arguments)
     except SeedsExhaustedError:
         pass
     return True
@@ -169,8 +172,10 @@ def pytest_terminal_summary(
     terminalreporter: pytest.TerminalReporter, config: pytest.Config
 ) -> None:
     """Print the number of cases that each test passed in a nightly run."""
+    if not config.getoption("--night"):
+        return
     cases: Counter[str] = Counter()
     for report in terminalreporter.getreports("passed") + terminalreporter.getreports("failed"):
         cases[report.nodeid.partition("[")[0]] += dict(report.user_properties).get("cases", 0)
-    for name, count in sorted(cases.items()) if config.getoption("--night") else ():
+    for name, count in sorted(cases.items()):
         terminalreporter.write_line(f"{count:9,} cases passed in {name}")

@@ -35,7 +35,7 @@ def make_result(
         request, kind, deviations, "the client got 201", list(EffectOutcome).index(kind)
     )
     status = SweepStatus.FAILED if code else SweepStatus.DIFFERENT
-    failures = (("paid", f"paid: {code}"),) * bool(code)
+    failures = (("paid", f"paid: {code}"),) if code else ()
     return CaseResult(
         "", status, reproduce="weaklink run x", differences=(found,), failures=failures
     )
@@ -47,9 +47,9 @@ def make_case(index: int, effect: StepEffect = StepEffect.CRASH_AFTER) -> SweepC
 
 
 def make_report(*results: CaseResult, accepted: AcceptedFindings | None = None) -> SweepReport:
-    cases = {make_case(index): it for index, it in enumerate(results)}
+    cases = {make_case(index): result for index, result in enumerate(results)}
     findings = group_findings(cases, {}, accepted or AcceptedFindings())
-    return SweepReport([report_case(*it) for it in cases.items()], findings)
+    return SweepReport([report_case(case, result) for case, result in cases.items()], findings)
 
 
 def accept_results(

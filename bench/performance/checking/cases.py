@@ -64,7 +64,8 @@ def write_history(case: CheckCase, path: Path, seed: int = 1) -> None:
     invoked = 0
     with path.open("w") as file:
         for event in _simulate_register(case.ops, case.clients, Random(seed)):
-            invoked += event["type"] == "invoke"
+            if event["type"] == "invoke":
+                invoked += 1
             is_read_result = (event["type"], event["f"]) == ("ok", "read")
             if needs_stale_read and is_read_result and invoked >= case.ops * 9 // 10:
                 event["value"] = STALE_VALUE

@@ -224,7 +224,8 @@ class RaftTestCluster:
             self.client_replies.append((node, send.to, send.message))
             return
         rng = self.rng
-        for _ in range(1 + (rng.random() < self.duplicate_probability)):
+        copies = 2 if rng.random() < self.duplicate_probability else 1
+        for _ in range(copies):
             if rng.random() >= self.loss_probability:
                 reorder_delay = 50 * MS if rng.random() < self.reorder_probability else 0
                 delay = rng.randint(1, 3) * MS + reorder_delay + self.extra_delay

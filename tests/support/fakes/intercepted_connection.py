@@ -35,7 +35,8 @@ class FakeConnection:
         self.faults.add_rule(DisruptRequests(tag, (self.link,), effect, **fields))
 
     def reconnect(self) -> None:
-        self.interceptor, self.received = Interceptor(self.link, self.faults, self), Forwarding()
+        self.interceptor = Interceptor(self.link, self.faults, self)
+        self.received = Forwarding()
 
     def call_later(self, delay: int, callback: Callable[[], object]) -> None:
         self.timers.append((delay, callback))
@@ -47,7 +48,9 @@ class FakeConnection:
 
     def run_timers(self) -> Forwarding:
         """Return what the two ends receive as time passes."""
-        self.received, timers, self.timers = Forwarding(), self.timers, []
+        self.received = Forwarding()
+        timers = self.timers
+        self.timers = []
         for _, callback in sorted(timers, key=lambda timer: timer[0]):
             callback()
         return self.received

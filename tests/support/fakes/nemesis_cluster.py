@@ -117,61 +117,82 @@ class FakeFaultCluster:
         if reason:
             return ActionResult(False, reason)
         self.actions.append(action)
-        if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):
-            self.link_faults[action.tag] = action
-        elif isinstance(action, HealLinks):
-            link_fault = self.link_faults.pop(action.tag)
-            return ActionResult(
-                True, "", {"dropped" if isinstance(link_fault, DropLinks) else "delayed": 3}
-            )
-        elif isinstance(action, KillNode | PowerFailure | TerminateNode):
-            self.up.discard(action.node)
-            self.paused.discard(action.node)
-            lost = {"lost": 2} if isinstance(action, PowerFailure) else {}
-            signal = 15 if isinstance(action, TerminateNode) else 9
-            return ActionResult(True, "", {"signal": signal, **lost})
-        elif isinstance(action, Backup):
-            return ActionResult(True, "", {"bytes": 9})
-        elif isinstance(action, RestoreBackup):
-            if action.node in self.unrestorable:
-                return ActionResult(False, "the backup cannot be read")
-            self.restored.add(action.node)
-            return ActionResult(True, "", {"restored": 1})
-        elif isinstance(action, Reconfigure):
-            self.node_options[action.node] = dict(action.options)
-        elif isinstance(action, StartNode):
-            if (
-                action.node in self.unstartable
-                or self.node_options.get(action.node) in self.rejected_options
+        match action:
+            case DropLinks() | ShapeLinks() | DisruptRequests():
+                self.link_faults[action.tag] = action
+            case HealLinks():
+                link_fault = self.link_faults.pop(action.tag)
+                counter = "dropped" if isinstance(link_fault, DropLinks) else "delayed"
+                return ActionResult(True, "", {counter: 3})
+            case (
+                KillNode()
+                | PowerFailure()
+                | TerminateNode()
+                | StartNode()
+                | PauseNode()
+                | ResumeNode()
             ):
-                return ActionResult(False, "it does not start")
-            if (action.node, DISK_CORRUPTED) in self.node_faults.active:
-                return ActionResult(False, "a record is damaged", {"refused": 1})
-            self.up.add(action.node)
-        elif isinstance(action, BumpClock | StrobeClock):
-            return ActionResult(True, "", {"moved_ms": 5})
-        elif isinstance(action, ResetClock):
-            return ActionResult(True, "", {"off_ms": 5})
-        elif isinstance(action, CorruptFile):
-            return ActionResult(True, "", {"file": "log"})
-        elif isinstance(action, CorruptRecord):
-            return ActionResult(True, "", {"damaged": 1})
-        elif (
-            isinstance(action, HealDisk)
-            and action.fault == DISK_FULL
-            and action.node in self.crashed_on_full_disk
-        ):
-            self.crashed_on_full_disk.discard(action.node)
-            return ActionResult(True, "", {"refused": 1, "ended": 1})
-        elif isinstance(action, PauseNode):
-            self.paused.add(action.node)
-            return ActionResult(True, "", {"state": "stopped"})
-        elif isinstance(action, ResumeNode):
-            self.paused.discard(action.node)
-        elif isinstance(action, WipeNode):
-            return self._wipe(action.node)
-        elif isinstance(action, RunAdminOp):
-            return admin_op_result(self._change_membership(action.op))
+                return self._apply_to_process(action)
+            case (
+                Backup()
+                | RestoreBackup()
+                | CorruptFile()
+                | CorruptRecord()
+                | HealDisk()
+                | WipeNode()
+            ):
+                return self._apply_to_disk(action)
+            case Reconfigure():
+                self.node_options[action.node] = dict(action.options)
+            case BumpClock() | StrobeClock():
+                return ActionResult(True, "", {"moved_ms": 5})
+            case ResetClock():
+                return ActionResult(True, "", {"off_ms": 5})
+            case RunAdminOp():
+                return admin_op_result(self._change_membership(action.op))
+        return ActionResult(True)
+
+    def _apply_to_process(self, action: Action) -> ActionResult:
+        match action:
+            case KillNode() | PowerFailure() | TerminateNode():
+                self.up.discard(action.node)
+                self.paused.discard(action.node)
+                lost = {"lost": 2} if isinstance(action, PowerFailure) else {}
+                signal = 15 if isinstance(action, TerminateNode) else 9
+                return ActionResult(True, "", {"signal": signal, **lost})
+            case StartNode():
+                options = self.node_options.get(action.node)
+                if action.node in self.unstartable or options in self.rejected_options:
+                    return ActionResult(False, "it does not start")
+                if (action.node, DISK_CORRUPTED) in self.node_faults.active:
+                    return ActionResult(False, "a record is damaged", {"refused": 1})
+                self.up.add(action.node)
+            case PauseNode():
+                self.paused.add(action.node)
+                return ActionResult(True, "", {"state": "stopped"})
+            case ResumeNode():
+                self.paused.discard(action.node)
+        return ActionResult(True)
+
+    def _apply_to_disk(self, action: Action) -> ActionResult:
+        match action:
+            case Backup():
+                return ActionResult(True, "", {"bytes": 9})
+            case RestoreBackup():
+                if action.node in self.unrestorable:
+                    return ActionResult(False, "the backup cannot be read")
+                self.restored.add(action.node)
+                return ActionResult(True, "", {"restored": 1})
+            case CorruptFile():
+                return ActionResult(True, "", {"file": "log"})
+            case CorruptRecord():
+                return ActionResult(True, "", {"damaged": 1})
+            case HealDisk():
+                if action.fault == DISK_FULL and action.node in self.crashed_on_full_disk:
+                    self.crashed_on_full_disk.discard(action.node)
+                    return ActionResult(True, "", {"refused": 1, "ended": 1})
+            case WipeNode():
+                return self._wipe(action.node)
         return ActionResult(True)
 
     def _wipe(self, node: str) -> ActionResult:
@@ -188,8 +209,10 @@ class FakeFaultCluster:
         if sum(node in running for node in self.members) < len(self.members) // 2 + 1:
             outcome = "lost"
         if outcome in ("ok", "late"):
-            others = [node for node in self.members if node != op.value]
-            self.members = tuple(sorted([*others, *([op.value] if op.f != "remove-node" else [])]))
+            members = [node for node in self.members if node != op.value]
+            if op.f != "remove-node":
+                members.append(op.value)
+            self.members = tuple(sorted(members))
         if outcome == "ok":
             return ok(op, list(self.members))
         return fail(op, "refused") if outcome == "fail" else info(op, "timeout")

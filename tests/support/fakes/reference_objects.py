@@ -239,7 +239,8 @@ class ReferenceLock:
         if f == "acquire":
             if self.owner not in (None, process) or self.hold_count == self.max_holds:
                 raise OperationRejectedError("busy")
-            self.owner, self.hold_count = process, self.hold_count + 1
+            self.owner = process
+            self.hold_count = self.hold_count + 1
             self.token += self.rng.randint(1, 3) if self.hold_count == 1 else 0
             self.token_by_process[process] = self.token
             return self.token if self.has_tokens and self.rng.random() < 0.9 else None
@@ -321,7 +322,8 @@ def _random_intervals(
         free_at[p] = call + rng.choice((0, 1, 2, width // 2))
         is_lost = rng.random() < loss_probability
         intervals.append((process_ids[p], call, free_at[p], is_lost))
-        process_ids[p] += 100 * is_lost
+        if is_lost:
+            process_ids[p] += 100
     return intervals
 
 

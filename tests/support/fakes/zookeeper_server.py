@@ -260,7 +260,8 @@ class FakeZkServer:
                 owner.ephemerals.pop(path, None)
             self._remove(path, position)
         elif f == "setData":
-            znode.data, znode.version = args[0], znode.version + 1
+            znode.data = args[0]
+            znode.version = znode.version + 1
             znode.mzxid = position
             znode.mtime_ms = now // MS
             self._fire_watches(self._data_watches, path, "changed")

@@ -91,7 +91,8 @@ class ModelHistoryGenerator:
             free_at[p] = call + rng.choice((0, 1, 2, width // 2))
             is_lost = rng.random() < self.loss_probability
             intervals.append((p + 100 * incarnations[p], call, free_at[p], is_lost))
-            incarnations[p] += is_lost
+            if is_lost:
+                incarnations[p] += 1
         return intervals
 
     def _generate_op(self, process: int, call: int, ret: int, is_lost: bool) -> list[Op]:

@@ -223,7 +223,8 @@ def generate_operations(
             _random_request(store, rng, keys, value, number) if number else range_request("a", "z")
         )
         if number and rng.random() < loss_probability:
-            delayed_requests += [request] * (rng.random() < 0.5)
+            if rng.random() < 0.5:
+                delayed_requests.append(request)
             response = dict(TIMEOUT_ERROR)
         else:
             response = store.apply(request)
@@ -291,7 +292,8 @@ def generate_small_report(seed: int) -> tuple[list[Json], list[Json]]:
         last = rng.choice((len(store.states), rng.randint(first + 1, len(store.states))))
         watch = store.make_watch(rng.choice(("", "", "a")), first, last, rng.random() < 0.5)
         watch["Responses"] += [progress_notification(last - 1)] * rng.randrange(2)
-        watch["Request"]["Revision"] *= rng.random() < 0.8
+        if rng.random() >= 0.8:
+            watch["Request"]["Revision"] = 0
         watches.append(watch)
     ops = deepcopy(ops)
     for _ in range(rng.randrange(3)):
@@ -307,7 +309,8 @@ def _corrupt_report(rng: Random, ops: list[Json], watches: list[Json]) -> None:
         ops.remove(op)
     elif roll < 0.4:
         shift = rng.randrange(-60, 60)
-        op["Call"], op["Return"] = op["Call"] + shift, op["Return"] + shift
+        op["Call"] += shift
+        op["Return"] += shift
     elif roll < 0.5 and responses:
         removed = responses.pop(rng.randrange(len(responses)))
         for _ in range(rng.randrange(3)):

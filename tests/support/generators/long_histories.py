@@ -27,8 +27,13 @@ def write_stale_read(path: Path, op_count: int, *, stale_value: int = ONCE_WRITT
             events = [(process, "invoke", *request) for process, request in enumerate(requests)]
             for process, (f, value) in rng.sample(list(enumerate(requests)), len(requests)):
                 is_ok = f != "cas" or state == value[0]
-                state = value if f == "write" else value[1] if f == "cas" and is_ok else state
-                result = (stale_value if stale else state) if f == "read" else value
+                result = value
+                if f == "read":
+                    result = stale_value if stale else state
+                elif f == "write":
+                    state = value
+                elif is_ok:
+                    _, state = value
                 events.append((process, "ok" if is_ok else "fail", f, result))
             for process, kind, f, value in events:
                 time += 1000
@@ -62,10 +67,12 @@ def write_forgotten_appends(path: Path, txn_count: int) -> Path:
             request: list[list[Any]] = []
             for slot in rng.choices(range(10), [1] * 7 + [4, 8, 16], k=rng.randint(1, 4)):
                 generation, element = divmod(append_counts[slot], 32)  # A full list is replaced.
-                is_append = rng.random() < 0.5
-                append_counts[slot] += is_append
                 key = 10 * generation + slot
-                request.append(["append", key, element] if is_append else ["r", key, None])
+                if rng.random() < 0.5:
+                    append_counts[slot] += 1
+                    request.append(["append", key, element])
+                else:
+                    request.append(["r", key, None])
             response = [[f, key, [] if f == "r" else value] for f, key, value in request]
             for offset, (kind, value) in enumerate([("invoke", request), ("ok", response)]):
                 event = {"time": 2 * index + offset, "process": 0, "type": kind, "f": "txn"}

@@ -197,21 +197,26 @@ def _store_orders(rng: random.Random, scenario: Scenario) -> None:
 
 
 def _inject_behavior(rng: random.Random, scenario: Scenario) -> None:
+    """Change the rows of a correct store so that they show the scenario's behavior."""
     requests = scenario.requests
-    rows = scenario.rows
-    discrepancies = scenario.discrepancies
     acknowledged = [
-        row for row in rows if row.request and requests[row.request - 1].outcome == "ok"
+        row for row in scenario.rows if row.request and requests[row.request - 1].outcome == "ok"
     ]
     if not acknowledged:  # All orders were rejected, or were upserts of existing rows.
         if scenario.behavior not in ("rejects all", "query breaks"):
             scenario.behavior = "correct"
         return
-    victim = rng.choice(acknowledged)
 
-    def add_surplus(row: Row) -> None:
-        rows.append(row)
-        discrepancies.append(row)
+    victim = rng.choice(acknowledged)
+    _alter_acknowledged_rows(scenario, acknowledged, victim)
+    surplus = _make_surplus_rows(rng, scenario, victim)
+    scenario.rows.extend(surplus)
+    scenario.discrepancies.extend(surplus)
+
+
+def _alter_acknowledged_rows(scenario: Scenario, acknowledged: list[Row], victim: Row) -> None:
+    """Delay or lose rows, or change their ids, if the scenario's behavior calls for that."""
+    discrepancies = scenario.discrepancies
 
     def delay(row: Row, until: float) -> None:
         discrepancies.append(replace(row, until=until))
@@ -232,27 +237,34 @@ def _inject_behavior(rng: random.Random, scenario: Scenario) -> None:
         case "loses later":
             discrepancies.append(replace(victim, since=LATE))
             victim.until = LATE
-        case "duplicates":
-            add_surplus(replace(victim))
-        case "duplicates later":
-            add_surplus(replace(victim, since=LATE))
-        case "duplicates briefly":
-            add_surplus(replace(victim, until=WORKLOAD_END + 0.9))
         case "reuses ids":
             first, second = acknowledged[:2]
-            second.id = requests[second.request - 1].id = first.id
+            second.id = scenario.requests[second.request - 1].id = first.id
             first.until = second.since
             discrepancies.append(replace(second))
         case "mangles ids":
             discrepancies.append(victim)
             victim.id = _mangle_id(scenario, victim.id)
+
+
+def _make_surplus_rows(rng: random.Random, scenario: Scenario, victim: Row) -> list[Row]:
+    """Return the rows that the scenario's behavior adds to those of a correct store."""
+    match scenario.behavior:
+        case "duplicates":
+            return [replace(victim)]
+        case "duplicates later":
+            return [replace(victim, since=LATE)]
+        case "duplicates briefly":
+            return [replace(victim, until=WORKLOAD_END + 0.9)]
         case "applies rejected":
-            request = rng.choice([request for request in requests if request.outcome == "fail"])
-            if not (scenario.distinct and any(row.id == request.id for row in rows)):
-                add_surplus(Row(request.id, request.number, request.committed))
+            rejected = [request for request in scenario.requests if request.outcome == "fail"]
+            request = rng.choice(rejected)
+            if not (scenario.distinct and any(row.id == request.id for row in scenario.rows)):
+                return [Row(request.id, request.number, request.committed)]
         case "invents":
-            for _ in range(rng.randint(1, 2)):
-                add_surplus(replace(victim, id=scenario.make_id(rng.randint(70, 71))))
+            count = rng.randint(1, 2)
+            return [replace(victim, id=scenario.make_id(rng.randint(70, 71))) for _ in range(count)]
+    return []
 
 
 def _mangle_id(scenario: Scenario, order_id: Any) -> Any:
@@ -308,7 +320,7 @@ def build_property(scenario: Scenario, query: dict[str, Any]) -> dict[str, Any]:
     options = {"expect": expect, "within": f"{WITHIN}s"}
     options |= {"every": "500ms"} if scenario.kind == "always" else {"settle": f"{SETTLE}s"}
     if (path := _correct_path(scenario)) and scenario.mistake != "no path":
-        options["value_path"] = path + "x" * (scenario.mistake == "misspelled path")
+        options["value_path"] = f"{path}x" if scenario.mistake == "misspelled path" else path
     if scenario.occurs != "exactly_once":
         options["occurs"] = scenario.occurs
     options |= {key: True for key in ("distinct", "ignore_others") if getattr(scenario, key)}

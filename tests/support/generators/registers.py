@@ -30,12 +30,11 @@ from msgspec import UNSET, Struct
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
-STALE_READ, REORDERED_READS, WRONGLY_FAILED_CAS, DOUBLE_CAS = VIOLATION_KINDS = (
-    "stale",
-    "order",
-    "refused",
-    "twice",
-)
+STALE_READ = "stale"
+REORDERED_READS = "order"
+WRONGLY_FAILED_CAS = "refused"
+DOUBLE_CAS = "twice"
+VIOLATION_KINDS = (STALE_READ, REORDERED_READS, WRONGLY_FAILED_CAS, DOUBLE_CAS)
 MEAN_THINK_MS = 0.1
 MEAN_LATENCY_MS = 1.0
 QUIET_WINDOW_MS = 2.0
@@ -281,7 +280,8 @@ class _ReferenceRegisters:
             and window.stable_interval[0] <= effect_time <= window.stable_interval[1]
         )
         if is_stable and op.f == "write":
-            op.f, op.result = "read", None if is_lost else self._states[op.key]
+            op.f = "read"
+            op.result = None if is_lost else self._states[op.key]
             return not is_lost
         self._choose_arguments(op, is_stable)
         if is_lost and (is_stable or rng.random() < 0.5):

@@ -45,7 +45,8 @@ def generate_history(
         process = processes[client]
         if client in applied:
             events.append(Op(len(events), len(events), process, *applied.pop(client)))
-            processes[client] += clients * (events[-1].type == INFO)
+            if events[-1].type == INFO:
+                processes[client] += clients
         elif client in invoked:
             f, value = invoked.pop(client)
             is_lost = rng.random() < loss_probability

@@ -95,13 +95,11 @@ class UniqueRegisterGenerator:
                 (old, new) if is_definite else UNKNOWN,
                 is_definite,
             )
-        observed = (
-            UNKNOWN
-            if rng.random() < self.unobserved_probability
-            else self._random_value()
-            if is_wrong
-            else state
-        )
+        observed: Any = state
+        if rng.random() < self.unobserved_probability:
+            observed = UNKNOWN
+        elif is_wrong:
+            observed = self._random_value()
         return state, ("refused", (old, new), observed, True)
 
     def _random_value(self) -> Any:

@@ -83,7 +83,8 @@ def check_bind(sock, address):
 
 def check_connect(_, address):
     """Time out at a socket of this process that is bound, but neither listens nor is connected."""
-    for sock in (it() for it in list(bound_sockets)):
+    for reference in list(bound_sockets):
+        sock = reference()
         with contextlib.suppress(OSError):
             if sock and sock.getsockname() == address:
                 if sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, 1) == TCP_CLOSE:

@@ -34,7 +34,7 @@ def _prepare_namespace() -> None:
     subprocess.run([str(which("ip")), "link", "set", "lo", "up"], check=True)
     # Saved metrics would carry one sequence's losses over to the timers of another.
     for name, value in {
-        **select_tcp_sysctls([it.name for it in IPV4_SYSCTL_DIR.glob("*")]),
+        **select_tcp_sysctls([path.name for path in IPV4_SYSCTL_DIR.glob("*")]),
         "tcp_no_metrics_save": "1",
     }.items():
         (IPV4_SYSCTL_DIR / name).write_text(value)
@@ -58,7 +58,9 @@ def _run_sequences(seeds: Iterable[int]) -> list[Observations]:
         for port, sequence in sequences.items()
         for role in ROLES
     }
-    timeline = sorted((step, port) for port, it in sequences.items() for step in it.steps)
+    timeline = sorted(
+        (step, port) for port, sequence in sequences.items() for step in sequence.steps
+    )
     muted_by_port: dict[int, Iterable[str]] = {}
     previous = 0.0
     for at, steps in groupby(timeline, lambda item: item[0].at):

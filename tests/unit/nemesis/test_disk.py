@@ -85,7 +85,8 @@ def test_failed_restart_is_retried() -> None:
     (disk.make_torn_write_nemesis, "torn-write", True),
 ])  # fmt: skip
 def test_crashed_nodes_restart_on_disk_heal(make_fault: object, f: str, torn: bool) -> None:
-    cluster, fault = FakeFaultCluster(3), make_fault()  # type: ignore[operator]
+    cluster = FakeFaultCluster(3)
+    fault = make_fault()  # type: ignore[operator]
     installed = cluster.inject_fault(fault, f, "all")
     assert installed.fault == "disk" and installed.evidence == {"killed": 3, "lost": 6}
     cluster.inject_fault(fault, "heal-disk")

@@ -43,7 +43,10 @@ def test_limit_covers_all_faults_of_a_run(nodes: int, allow_outage: bool, expect
         for targets in ("one", "minority", "n2")
     ]
     run_fault_packages(cluster, packages)
-    assert len({it.node for it in cluster.actions if isinstance(it, CorruptFile)}) == expected
+    assert (
+        len({action.node for action in cluster.actions if isinstance(action, CorruptFile)})
+        == expected
+    )
 
 
 def test_pending_fault_counts_towards_the_limit() -> None:
@@ -102,11 +105,11 @@ def test_fuzzer_neither_adds_nor_widens_corruption() -> None:
     bases = [make_plan(files="*.wal"), make_plan(fault="kill")]
     kept = 0
     for seed in range(30):
-        assert CORRUPT_FILE not in {it.name for it in generate_plan(bases[1:], seed).nemesis}
+        assert CORRUPT_FILE not in {fault.name for fault in generate_plan(bases[1:], seed).nemesis}
         faults = generate_plan(bases[:1], seed).nemesis
-        if any(it.name == CORRUPT_FILE for it in faults):
+        if any(fault.name == CORRUPT_FILE for fault in faults):
             kept += 1
-            assert [it for it in faults if it.name in (CORRUPT_FILE, "replace")] == list(
+            assert [fault for fault in faults if fault.name in (CORRUPT_FILE, "replace")] == list(
                 bases[0].nemesis
             )
     assert kept

@@ -85,7 +85,8 @@ def test_restored_or_truncated_store_matches_log_replay(
     for i, (epochs, client, is_rejected) in enumerate(shape):
         epoch = 1 + sum(step for step, _, _ in shape[: i + 1])
         key = client % 2
-        versions[key] += not is_rejected
+        if not is_rejected:
+            versions[key] += 1
         writes = () if is_rejected else (VersionedWrite(key, versions[key], i),)
         log.append(ChainEntry(i + 1, epoch, f"c{client}" if epochs < 2 else "", i, writes))
     committed = min(committed, len(log))
@@ -136,7 +137,8 @@ def test_digest_is_independent_of_key_order() -> None:
     a.commit(2)
     b.commit(2)
     assert a.dump().digest != b.dump().digest  # the values differ
-    b.versions_for("x").value, b.versions_for("y").value = "1.1", "1.2"
+    b.versions_for("x").value = "1.1"
+    b.versions_for("y").value = "1.2"
     assert a.dump().digest == b.dump().digest
 
 

@@ -161,7 +161,9 @@ def test_time_advances_with_a_client_that_completes_immediately() -> None:
     system.client = lambda me, home, rng: InstantClient(home, 1)
 
     def scenario() -> Any:
-        first, second, third = (yield RunOp("echo")), (yield RunOp("echo")), (yield RunOp("echo"))
+        first = yield RunOp("echo")
+        second = yield RunOp("echo")
+        third = yield RunOp("echo")
         assert first.time < second.time < third.time
 
     simulate(scenario, system=system)
