@@ -161,5 +161,8 @@ def test_search_for_zookeeper_bugs_includes_every_recipe_bug() -> None:
 
 @pytest.mark.parametrize("system", ["craq", "raft", "zookeeper"])
 def test_seeded_bugs_load_outside_the_checkout(system: str, tmp_path: Path) -> None:
-    code = f"from weaklink.harness.runner import seeded_bugs; seeded_bugs.system_bugs({system!r})"
+    code = (
+        f"from weaklink.harness.runner.building import seeded_bugs; "
+        f"seeded_bugs.system_bugs({system!r})"
+    )
     subprocess.run([sys.executable, "-I", "-c", code], cwd=tmp_path, check=True)
