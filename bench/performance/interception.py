@@ -2,7 +2,8 @@
 
     python -m bench.performance.interception --baseline OTHER_CHECKOUT/.venv/bin/python
 
-The output is the table in docs/benchmarks/interception.md.
+The output is a table of microseconds for each request and its reply. The relay is what a live run
+pays, and the state machine is the interceptor alone, without I/O.
 """
 
 from __future__ import annotations
