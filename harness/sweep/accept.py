@@ -33,21 +33,31 @@ class FindingSelection(Struct, frozen=True):
     signatures: Sequence[str] = ()
 
     def select(self, findings: Sequence[SweepFinding], labels: Sequence[str]) -> list[SweepFinding]:
-        """Return the selected findings. One of the `labels` selects no longer label.
+        """Return the findings that match both `requests` and `outcomes`.
+
+        A text in `requests` that equals a request's label selects only that request. Any other text
+        selects every request whose label contains it. `labels` are those of all swept requests.
 
         Raises:
             UserError: If an outcome is unknown, or the conditions select nothing.
         """
-        outcomes = [it.lower() for it in self.outcomes]
-        for name in (it for it in outcomes if it not in _OUTCOMES):
-            raise UserError(f"--outcome {name}: {suggest_spelling(name, _OUTCOMES)}")
-        known = {it.lower() for it in (*labels, *(finding.request for finding in findings))}
-        texts = {it.lower() for it in self.requests}
-        chosen = texts | {label for label in known for text in texts - known if text in label}
+        outcomes = [outcome.lower() for outcome in self.outcomes]
+        for outcome in outcomes:
+            if outcome not in _OUTCOMES:
+                raise UserError(f"--outcome {outcome}: {suggest_spelling(outcome, _OUTCOMES)}")
+
+        known_labels = {label.lower() for label in labels}
+        known_labels |= {finding.request.lower() for finding in findings}
+        texts = {text.lower() for text in self.requests}
+        chosen_labels = set(texts)
+        for fragment in texts - known_labels:
+            chosen_labels |= {label for label in known_labels if fragment in label}
+
         selected = [
-            it
-            for it in findings
-            if it.request.lower() in (chosen or known) and it.outcome in (outcomes or _OUTCOMES)
+            finding
+            for finding in findings
+            if (not texts or finding.request.lower() in chosen_labels)
+            and finding.outcome in (outcomes or _OUTCOMES)
         ]
         if not selected and (texts or outcomes):
             found = join_truncated(_describe(findings), 8) or "nothing"
@@ -78,6 +88,7 @@ def update_accepted_file(
     plan_file, *others = find_plan_files(name)
     if others:
         raise UserError(f"{name}: expected one plan, found {len(others) + 1}")
+
     reason = (reason or "").strip()
     if selection.requests or selection.outcomes:
         if selection.signatures:
@@ -94,6 +105,7 @@ def update_accepted_file(
         is_newer = all(file.lstat().st_mtime < session.ended.timestamp() for file in sweeps)
         if not sweeps or (found and is_newer):
             return _accept_campaign_failures(path, found, reason, selection.signatures)
+
     if not sweeps:
         searches = "chaos or fuzz" if selection.signatures else "sweep, chaos or fuzz"
         raise UserError(
@@ -117,11 +129,13 @@ def _accept_campaign_failures(
             raise UserError(
                 f"--signature {text}: no match among the new failures:{_format_list(new)}"
             )
+
     selected = new
     if texts:
         selected = [signature for signature in new if any(text in signature for text in texts)]
     if selected and not reason:
         raise UserError(f"--reason: say why these failures are acceptable:{_format_list(selected)}")
+
     added = [CampaignFailure(signature=signature, reason=reason) for signature in selected]
     if added:
         entries = (*accepted.campaign_failures, *added)
@@ -135,14 +149,20 @@ def _format_list(signatures: Sequence[str]) -> str:
 
 
 def _accept_sweep_findings(
-    swept: Path, results_dir: Path, reason: str, selection: FindingSelection
+    plan_file: Path, results_dir: Path, reason: str, selection: FindingSelection
 ) -> AcceptanceUpdate:
-    path = get_accepted_path(swept)
+    path = get_accepted_path(plan_file)
     accepted = load_accepted(path)
-    states = _load_last_sweep(swept, results_dir)
-    findings = [it for state in states for it in state.findings]
-    selected = selection.select(findings, [it.label for state in states for it in state.requests])
-    removed = [it for it in accepted.entries if all(it in s.obsolete.entries for s in states)]
+    states = _load_last_sweep(plan_file, results_dir)
+    findings = [finding for state in states for finding in state.findings]
+    labels = [request.label for state in states for request in state.requests]
+    selected = selection.select(findings, labels)
+    removed = [
+        entry
+        for entry in accepted.entries
+        if all(entry in state.obsolete.entries for state in states)
+    ]
+
     last = states[0]
     matched = accepted.match_labels(last.labels)
     added = matched.draft_entries(selected, reason, last.depth, is_thorough=last.is_thorough)
@@ -150,45 +170,54 @@ def _accept_sweep_findings(
         if not removed:
             raise UserError("--reason: say why the findings are acceptable")
         added = []
+
     kept = [entry for entry in accepted.entries if entry not in removed]
     accepted = accepted.with_entries([*kept, *added])
     if added or removed:
         save_accepted(path, accepted)
+
     matched = accepted.match_labels(last.labels)
     remaining = [finding for finding in findings if not matched.mark(finding).accepted_reason]
     return AcceptanceUpdate(path, added, removed, _describe(remaining))
 
 
 def _describe(findings: Sequence[SweepFinding]) -> list[str]:
-    return list(dict.fromkeys(f"{it.request or 'under load'}: {it.outcome}" for it in findings))
+    return list(
+        dict.fromkeys(
+            f"{finding.request or 'under load'}: {finding.outcome}" for finding in findings
+        )
+    )
 
 
-def _load_sweep_states(swept: Path, results_dir: Path) -> dict[Path, SweepState]:
+def _load_sweep_states(plan_file: Path, results_dir: Path) -> dict[Path, SweepState]:
     """Return the results of each sweep of a file by their path, the newest first."""
     paths = (results_dir / SWEEPS_DIRECTORY).glob(f"*/{STATE_FILE}")
     states: dict[Path, SweepState] = {}
-    for path in sorted(paths, key=lambda it: -it.lstat().st_mtime_ns):
+    for path in sorted(paths, key=lambda path: -path.lstat().st_mtime_ns):
         try:
             state = load_sweep_state(path)
         except UserError as error:  # It may belong to another plan.
             log_warning(f"{error}; it is ignored")
             continue
-        if Path(state.source).resolve() == swept.resolve():
+        if Path(state.source).resolve() == plan_file.resolve():
             states[path] = state
     return states
 
 
-def _load_last_sweep(swept: Path, results_dir: Path) -> list[SweepState]:
+def _load_last_sweep(plan_file: Path, results_dir: Path) -> list[SweepState]:
     """Return the newest results for a file, followed by those of the other shards."""
     states: dict[str, SweepState] = {}
-    for state in _load_sweep_states(swept, results_dir).values():
+    for state in _load_sweep_states(plan_file, results_dir).values():
         states.setdefault(state.shard, state)
     if not states:
-        raise UserError(f"{results_dir} has no sweep of {swept}: run `weaklink sweep` first")
-    count = next(iter(states)).partition("/")[2]
-    shards = [it for shard, it in states.items() if shard.partition("/")[2] == count]
-    if any(it.exit_code is None for it in shards):
-        raise UserError(f"the last sweep of {swept} has not ended: finish it with --resume")
-    if count and str(len(shards)) != count:
-        log_warning(f"{results_dir} has only {len(shards)} of {count} shards")
+        raise UserError(f"{results_dir} has no sweep of {plan_file}: run `weaklink sweep` first")
+
+    # A shard is "K/N", or "" for a whole sweep. Results with another N belong to an older sweep.
+    newest_shard = next(iter(states))
+    shard_count = newest_shard.partition("/")[2]
+    shards = [state for shard, state in states.items() if shard.partition("/")[2] == shard_count]
+    if any(state.exit_code is None for state in shards):
+        raise UserError(f"the last sweep of {plan_file} has not ended: finish it with --resume")
+    if shard_count and str(len(shards)) != shard_count:
+        log_warning(f"{results_dir} has only {len(shards)} of {shard_count} shards")
     return shards

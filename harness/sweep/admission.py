@@ -31,7 +31,7 @@ class RunAdmission:
         self.max_runs = min(_MAX_RUNS, MAX_RUNS_PER_CPU * self._cpus)
         self._busy_s = 60.0  # After this time, a run is assumed to be waiting.
         self._sampled_at = time.monotonic()
-        psutil.cpu_percent()
+        psutil.cpu_percent()  # Each call measures the load since the previous call.
 
     def note_start_up(self, duration_s: float) -> None:
         """Record how long the system of a run took to start."""
@@ -44,6 +44,7 @@ class RunAdmission:
         now = time.monotonic()
         if now < max(self._sampled_at, *start_times) + _START_INTERVAL_S:
             return False
+
         self._sampled_at = now
         is_idle = psutil.cpu_percent() < _MAX_CPU_PERCENT
         starting = [start for start in start_times if now < start + self._busy_s]

@@ -97,6 +97,7 @@ class SweepBaseline:
         self.targets = sweep_cases.find_sweep_targets(
             system, is_simulated=is_simulated, has_custom_operations=plan.has_scenario
         )
+
         self.recorded: RunResult | None = None
         self.scenario_run: RunResult | None = None
         self.model = ScenarioModel(ScenarioRecording(), ())
@@ -127,10 +128,16 @@ class SweepBaseline:
         """Record the steps under the whole workload, and the scenario's single requests."""
         plan = self.runs.plan
         yield SearchNotice("recording what the system does without faults")
-        runs = [] if plan.has_command else [self.runs.plan_load_recording()]
-        yield [*runs, self._plan_scenario_recording()] if plan.has_scenario else runs
+        runs = []
+        if not plan.has_command:
+            runs.append(self.runs.plan_load_recording())
+        if plan.has_scenario:
+            runs.append(self._plan_scenario_recording())
+        yield runs
+
         is_unknown = self.recorded is not None and self.recorded.exit_code == EXIT_UNKNOWN
-        if is_unknown and runs and plan != self._long_recording and not self._is_stopped():
+        can_record_longer = not plan.has_command and plan != self._long_recording
+        if is_unknown and can_record_longer and not self._is_stopped():
             self.runs.plan = self._long_recording
             limit = format_duration(self.runs.plan.time_limit)
             yield SearchNotice(f"the short recording has no verdict: recording for {limit}")
@@ -167,6 +174,7 @@ class SweepBaseline:
             remaining = databases.find_unknown_databases(self.runs.plan, steps)
             if remaining != unknown:
                 yield from self._run_without_faults()
+
         volatile = databases.find_volatile_databases(steps, self.model.recording.stores.durable)
         self.targets = replace(self.targets, spared={**self.targets.spared, **volatile})
 
@@ -189,6 +197,7 @@ class SweepBaseline:
         if not self._has_load_checks and result.exit_code == EXIT_UNKNOWN:
             self.recorded = replace(result, exit_code=EXIT_OK, results={}, summary="", signature="")
             return RunAssessment(None)
+
         self.recorded = result
         is_last = plan.time_limit == self._long_recording.time_limit
         if result.exit_code == EXIT_UNKNOWN and is_last:  # The campaign reports other failures.
@@ -202,9 +211,11 @@ class SweepBaseline:
         if result.exit_code != EXIT_OK:
             recording = replace(recording, requests=())
         self.model = ScenarioModel(recording, result.steps)
+
         if not plan.has_command:  # The gaps report any problem.
             has_verdict = result.exit_code in (EXIT_FAILED, EXIT_UNKNOWN)
             return RunAssessment(None if has_verdict else result)
+
         _require_working_command(result, recording)
         self.recorded = result
         if result.exit_code == EXIT_UNKNOWN:  # The campaign reports other failures.
@@ -226,12 +237,15 @@ class SweepBaseline:
         )
         if self._has_load_checks:
             limit = self.runs.plan.time_limit
-            loaded = sweep_cases.list_cases(steps, self.targets, limit, depth, selection.includes)
+            load_cases = sweep_cases.list_cases(
+                steps, self.targets, limit, depth, selection.includes
+            )
             if not self.model.targets:  # There are no other cases.
-                loaded = request_cases.mark_default_load_cases(loaded, steps)
+                load_cases = request_cases.mark_default_load_cases(load_cases, steps)
             elif depth == 1:
-                loaded = request_cases.select_load_cases(loaded, steps, self.model, limit)
-            cases += loaded
+                load_cases = request_cases.select_load_cases(load_cases, steps, self.model, limit)
+            cases += load_cases
+
         default = [case for case in cases if case.is_default]
         others = [case for case in cases if has_all and not case.is_default]
         return [*default, *sorted(others, key=lambda case: case.cost)]
@@ -266,5 +280,6 @@ def _require_working_command(run: RunResult, recording: ScenarioRecording) -> No
     causes += [f"{gap.message}. {gap.remedy}" for gap in run.gaps if gap.code in stub_codes]
     if run.directory:
         causes.append(f"The services' logs: {run.directory}/*/node.log")
-    for failure in recording.failures.values():
-        raise UserError("\n".join([f"without any fault, {failure}", *causes]))
+    if recording.failures:
+        first_failure = next(iter(recording.failures.values()))
+        raise UserError("\n".join([f"without any fault, {first_failure}", *causes]))

@@ -41,6 +41,7 @@ def describe_run(
         and not (name == EFFECTS_CHECK and check.verdict is Verdict.INVALID)
         for name, check in run.results.items()
     )
+
     summary = run.summary
     if run.error:
         status = SweepStatus.ERROR
@@ -53,6 +54,7 @@ def describe_run(
         status = SweepStatus.UNKNOWN
     else:
         return CaseResult(str(case), SweepStatus.PASSED, gaps=run.gaps)
+
     return CaseResult(
         str(case),
         status,
@@ -81,10 +83,10 @@ def _describe_failures(
     for name, check in run.results.items():
         if check.verdict is not Verdict.INVALID:
             continue
-        codes = set(omitted)
+        skipped_codes = set(omitted)
         for finding in check.findings:
-            if finding.code not in codes:
-                codes.add(finding.code)
+            if finding.code not in skipped_codes:
+                skipped_codes.add(finding.code)
                 signature = FailureSignature.from_finding(name, check.verdict, finding)
                 failures[name, str(signature)] = f'"{name}" fails: {finding.message}'
     return failures

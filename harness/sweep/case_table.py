@@ -84,6 +84,7 @@ class CaseTable:
             for option, part in selection.split_by_value()
             if not (part.cases or self._baseline.list_cases(part, has_all=has_all))
         ]
+
         unselected = set(self._baseline.list_cases(CaseSelection(), has_all=True)) - set(cases)
         deselected = {case for case in unselected if has_all or case.is_default}
         self.extent = SweepExtent(
@@ -96,6 +97,7 @@ class CaseTable:
             has_other_shards=not all(map(self._is_in_shard, cases)),
             has_double_submits=any(case.kind is CaseKind.DOUBLE_SUBMIT for case in cases),
         )
+
         saved = self.state.results.values()
         self.add(result.failed_case for result in saved if result.failed_case)
         return self.add(filter(self._is_in_shard, cases))

@@ -44,8 +44,8 @@ def find_commit_gaps(
 
 def _count_steps(observed: RequestObservation) -> int:
     return sum(
-        it.step.sender != CLIENTS and not it.is_reply and it.kind is not StepKind.SETUP
-        for it in observed.steps
+        event.step.sender != CLIENTS and not event.is_reply and event.kind is not StepKind.SETUP
+        for event in observed.steps
     )
 
 
@@ -53,21 +53,28 @@ def _count_own_commits(
     store: str, samples: Sequence[RequestObservation], idle: Sequence[CommitSample]
 ) -> int | None:
     """Return the fewest commits of any execution, less those that the idle system explains."""
-    rates = [it.counts[store] / it.duration for it in idle if store in it.counts and it.duration]
-    rate = rates[-1] if rates else 0  # The first period may include the start-up.
-    counts = (
-        it.commits.counts[store] - math.ceil(rate * it.commits.duration - _RARE_COMMITS)
-        for it in samples
-        if it.commits and store in it.commits.counts
-    )
+    idle_rates = [
+        period.counts[store] / period.duration
+        for period in idle
+        if store in period.counts and period.duration
+    ]
+    idle_rate = idle_rates[-1] if idle_rates else 0  # The first period may include the start-up.
+
+    counts = []
+    for sample in samples:
+        commits = sample.commits
+        if commits and store in commits.counts:
+            background_commits = math.ceil(idle_rate * commits.duration - _RARE_COMMITS)
+            counts.append(commits.counts[store] - background_commits)
     return min(counts, default=None)
 
 
 def _always_changes(
     store: str, samples: Sequence[RequestObservation], recording: ScenarioRecording
 ) -> bool:
+    """Return whether each execution changes a table of `store` that is unchanged while idle."""
     busy = {change.key for effects in recording.background for change in effects}
     return all(
-        any(it.key.store == store and it.key not in busy for it in sample.effects)
+        any(change.key.store == store and change.key not in busy for change in sample.effects)
         for sample in samples
     )

@@ -106,7 +106,8 @@ class CoverageTable:
 
     def _find_missing_faults(self, name: str, *, is_used: bool, has_cases: bool) -> Iterator[Gap]:
         is_narrowed = self._sweep.has_deselected_cases or self._sweep.has_other_shards
-        if not is_used and self._spared.get(name) == "":
+        is_stub = self._spared.get(name) == ""  # Only stubs are spared without a reason.
+        if not is_used and is_stub:
             remedy = "If one should, give the stub's address to the application."
             yield Gap(GapCode.STUB_NOT_CALLED, f"no request called the stub {name}", remedy)
         elif not is_used:
@@ -117,6 +118,7 @@ class CoverageTable:
             yield Gap(GapCode.SERVICE_NOT_SWEPT, f"no case has a fault at {name}", remedy)
         elif reason := self._spared.get(name):
             yield Gap(GapCode.SERVICE_NOT_SWEPT, f"{name} is never crashed: {reason}", "")
+
         missed = [
             entry
             for entry in self._sweep.cases
@@ -151,21 +153,23 @@ class CoverageTable:
                 f"files in a volume of {name} were not compared: {_join(files)}",
                 f"Add a property, or pass `--ignore {name}.{FILES_TABLE}`.",
             )
+
         if self._has_checks or not self._model.targets:
             return
         writes = [event for event in self._caused if event.kind is StepKind.WRITE]
         received = [event for event in writes if event.step.receiver == name]
         if not received or self._describe_data(name) in ("compared", "unreadable"):
             return
+
         is_server = name not in self._stores.programs and received[0].protocol not in _BROKERS
-        is_last = all(event.step.sender != name for event in writes)
+        is_final_receiver = all(event.step.sender != name for event in writes)
         if name in self._stores.unnamed:
             yield Gap(
                 GapCode.STORE_NOT_OBSERVED,
                 f"the lasting Redis keys of {name} were not compared",
                 "Unless they are queues or caches, name them in `observe.redis`.",
             )
-        elif is_last and (is_server or name in self._stores.opaque):
+        elif is_final_receiver and (is_server or name in self._stores.opaque):
             yield Gap(
                 GapCode.STORE_NOT_OBSERVED,
                 f"{name} receives {received[0].step.request}, but its data was not compared",
@@ -194,11 +198,11 @@ class CoverageTable:
                 f"recovery was not tested where a second request causes no work: {_join(titles)}",
                 "A workload with `{unique}` values tests it.",
             )
+
         if self._has_checks:
             return
-        if titles := [
-            model.titles[name] for name in writes if not model.list_compared_tables(name)
-        ]:
+        titles = [model.titles[name] for name in writes if not model.list_compared_tables(name)]
+        if titles:
             message = f"no effect was compared for {_join(titles)}"
             yield Gap(GapCode.NO_OBSERVED_EFFECTS, message, "A property can check the result.")
         yield from self._find_masked_effects()
@@ -216,6 +220,7 @@ class CoverageTable:
                     large.append(change.key.table)
                 elif _repeats_call(change):
                     repeated.append(change.key.table)
+
         if varying:
             message = f"changes that vary without a fault were not compared: {_join(varying)}"
             yield Gap(GapCode.EFFECTS_MASKED, message, "A property can check them.")
@@ -237,7 +242,7 @@ def _join(names: Iterable[str]) -> str:
 
 
 def _works_once(profile: RequestProfile) -> bool:
-    """Return whether a request has effects, to which no further request of a case adds any."""
+    """Return whether a request has effects the first time, but adds none when it is sent again."""
     if not profile.reference.expected or (profile.probe and profile.probe.expected):
         return False
     has_larger_sums = any(

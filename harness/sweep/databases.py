@@ -24,21 +24,27 @@ def find_unknown_databases(plan: Plan, events: Sequence[StepEvent]) -> dict[str,
     """Return the protocol of each service that answers queries, but has no database URL."""
     system = _build_system(plan)
     rules = IgnoreRules(plan.observe.ignore)
-    servers = {(it.step.receiver, it.protocol) for it in events}
+    servers = {(event.step.receiver, event.protocol) for event in events}
     return {
         receiver: protocol
         for receiver, protocol in sorted(servers)
         if protocol in DATABASE_PROTOCOLS
-        and not is_proxy(receiver, [it for it in events if it.protocol == protocol])
+        and not is_proxy(receiver, [event for event in events if event.protocol == protocol])
         and not (system.has_database_url(receiver) or rules.is_ignored(receiver, "*"))
     }
 
 
 def is_proxy(service: str, events: Sequence[StepEvent]) -> bool:
     """Return whether a service has passed requests on, including every write that it received."""
-    sent = {it.step.request for it in events if it.step.sender == service != it.step.receiver}
-    writes = (it for it in events if it.kind in (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE))
-    return bool(sent) and sent >= {it.step.request for it in writes if it.step.receiver == service}
+    sent = set()
+    received_writes = set()
+    for event in events:
+        step = event.step
+        if step.sender == service and step.receiver != service:
+            sent.add(step.request)
+        if step.receiver == service and event.kind in (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE):
+            received_writes.add(step.request)
+    return bool(sent) and received_writes <= sent
 
 
 def add_databases(plan: Plan, names: Collection[str]) -> Plan:
@@ -46,21 +52,21 @@ def add_databases(plan: Plan, names: Collection[str]) -> Plan:
     system = _build_system(plan)
     observed = observe_project(plan)
     services = dict(plan.system.options.get("services") or {})
+    entry_service = plan.workload.options.get("service")
     for name in names:
-        member = system.container_project.containers[system.services[name][0]].service
-        seen = observed[member]
-        key = member if member in services else name
-        if seen.protocol in DATABASE_PROTOCOLS and name not in (
-            plan.workload.options.get("service"),
-        ):
-            written = services.get(key) or {}
-            if written.get("port", seen.port) == seen.port:
-                services[key] = {
-                    "port": seen.port,
-                    "protocol": seen.protocol,
-                    **(seen.login or {}),
-                    **written,
-                }
+        first_node = system.services[name][0]
+        compose_name = system.container_project.containers[first_node].service
+        seen = observed[compose_name]
+        if seen.protocol not in DATABASE_PROTOCOLS or name == entry_service:
+            continue
+
+        # The settings that the user has written take precedence over the observed ones.
+        key = compose_name if compose_name in services else name
+        written = services.get(key) or {}
+        if written.get("port", seen.port) == seen.port:
+            login = seen.login or {}
+            services[key] = {"port": seen.port, "protocol": seen.protocol, **login, **written}
+
     options = {**plan.system.options, "services": services}
     return replace(plan, system=replace(plan.system, options=options))
 
@@ -69,7 +75,7 @@ def find_volatile_databases(
     events: Sequence[StepEvent], durable: Collection[str]
 ) -> dict[str, str]:
     """Return the Redis servers that are not known to survive a crash, each with that reason."""
-    receivers = {it.step.receiver for it in events if it.protocol == "redis"}
+    receivers = {event.step.receiver for event in events if event.protocol == "redis"}
     return dict.fromkeys(sorted(receivers - set(durable)), _VOLATILE)
 
 

@@ -54,6 +54,7 @@ class SweepExtent(Struct, frozen=True, kw_only=True):
             notes = [f"This was {part}the thorough sweep: each kind of fault at each step"]
             if self.depth == 1:
                 notes.append("--depth 2 adds second faults, and races between a workload's clients")
+
         counts = {"request": self.deselected_requests, "case": len(self.deselected)}
         if omitted := [pluralize(count, noun) for noun, count in counts.items() if count]:
             notes.append(f"The selection leaves out {' and '.join(omitted)}")
@@ -71,10 +72,11 @@ class SweepExtent(Struct, frozen=True, kw_only=True):
             is_missed = result.status is SweepStatus.NOT_REACHED and case.is_required
             if is_missed or result.status in UNDECIDED_STATUSES:
                 incomplete.add(_get_label(case))
+
         complete = {_get_label(case) for case in results} - incomplete
         return SweepScope(
             complete=() if self.has_other_shards else complete,
-            has_all_requests=incomplete <= {""},
+            has_all_requests=incomplete <= {""},  # Cases under the whole workload have no label.
             checks=checks,
             depth=self.depth,
             is_thorough=not self.thorough_cases,

@@ -34,7 +34,7 @@ _MIN_ROUTINE_REQUESTS = 3
 
 
 class _CaseDifference(NamedTuple):
-    """A difference of a case, with the `harmed` tables. Routine ones count only if all are."""
+    """A difference of a case, with the tables that `_list_harmed` returns for it."""
 
     case: SweepCase
     difference: Difference
@@ -91,6 +91,7 @@ def group_findings(
         summary = results[cases[0]].messages.get(signature, signature)
         code = get_finding_code(check, signature)
         findings.append(replace(finding, check=check, code=code, summary=summary))
+
     groups = [group for members in similar.values() for group in _split_by_cause(members)]
     for group in sorted(groups, key=lambda group: _rank_harm(group[0], routine)):
         shown = tuple(dict.fromkeys(member.difference for member in group))
@@ -109,6 +110,7 @@ def _list_harm(found: Difference) -> tuple[Deviation, ...]:
 
 
 def _list_harmed(found: Difference, routine: Collection[StoreTable]) -> frozenset[StoreTable]:
+    """Return the tables that a difference harms. Omit routine tables, unless all are routine."""
     tables = frozenset(_get_table(deviation.key) for deviation in _list_harm(found))
     return tables.difference(routine) or tables
 
@@ -140,6 +142,7 @@ def _split_by_cause(members: Sequence[_CaseDifference]) -> list[list[_CaseDiffer
 
 
 def _rank_harm(member: _CaseDifference, routine: Collection[StoreTable]) -> tuple[int, ...]:
+    """Return a sort key that puts the most harmful difference first."""
     found = member.difference
     keys = {deviation.key for deviation in (*_list_harm(found), *found.deviations)}
     is_routine = _are_routine(keys or found.applied, routine)
@@ -177,9 +180,9 @@ def _sort_tables(
 
     return replace(
         found,
-        deviations=tuple(sorted(found.deviations, key=lambda item: is_routine(item.key))),
+        deviations=tuple(sorted(found.deviations, key=lambda deviation: is_routine(deviation.key))),
         applied=tuple(sorted(found.applied, key=rank)),
-        unfinished=tuple(sorted(found.unfinished, key=lambda item: rank(item.key))),
+        unfinished=tuple(sorted(found.unfinished, key=lambda deviation: rank(deviation.key))),
     )
 
 

@@ -26,8 +26,9 @@ _FLOW_DESCRIPTIONS = {
     TrafficKind.DATAGRAM: "the datagrams from {sender} to port {port} of {receiver} got no faults",
     TrafficKind.UNIX_SOCKET: "the requests from {sender} to the socket {receiver} got no faults",
 }
+_DECODED_PROTOCOLS = ", ".join(decoder.name for decoder in DECODERS)
 _FLOW_REMEDIES = {
-    TrafficKind.AMBIGUOUS: f"A sweep decodes {', '.join(it.name for it in DECODERS)}. If the link "
+    TrafficKind.AMBIGUOUS: f"A sweep decodes {_DECODED_PROTOCOLS}. If the link "
     "uses one of them, turn off TLS and compression. Otherwise test it with `weaklink fuzz`.",
     TrafficKind.DIRECT: "Only assigned ports are intercepted. Have `{receiver}` serve these "
     "requests on the port `{{client}}`, and pass its placeholder to `{sender}`, as in "
@@ -116,11 +117,18 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     if not coverage.recording.traffic.is_complete:
         gaps.append(_UNOBSERVED_TRAFFIC)
     gaps += coverage.scenario_gaps
-    unfailed = (it for it in coverage.cases if it.status is not SweepStatus.FAILED)
-    of_runs = [*coverage.recording_gaps, *(gap for it in unfailed for gap in it.gaps)]
-    of_runs = [gap for gap in of_runs if gap.code is not GapCode.STUB_NOT_CALLED]
-    known = {(it.code, it.message) for it in gaps}
-    gaps += {it.code: it for it in of_runs if (it.code, it.message) not in known}.values()
+
+    run_gaps = list(coverage.recording_gaps)
+    for entry in coverage.cases:
+        if entry.status is not SweepStatus.FAILED:
+            run_gaps += entry.gaps
+    known = {(gap.code, gap.message) for gap in gaps}
+    last_gap_by_code = {
+        gap.code: gap
+        for gap in run_gaps
+        if gap.code is not GapCode.STUB_NOT_CALLED and (gap.code, gap.message) not in known
+    }
+    gaps += last_gap_by_code.values()
     return mark_accepted(gaps, accepted)
 
 
@@ -138,7 +146,9 @@ def list_housekeeping_traffic(coverage: SweepCoverage, sender: str) -> list[Gap]
 def needs_idle_run(coverage: SweepCoverage) -> bool:
     """Return whether a run without clients could show that a gap is only housekeeping."""
     senders = {step.sender for step in _find_missed_writes(coverage)}
-    flows = (it for it in _list_untested_flows(coverage) if it.kind is not TrafficKind.BLOCKED)
+    flows = (
+        flow for flow in _list_untested_flows(coverage) if flow.kind is not TrafficKind.BLOCKED
+    )
     senders |= {flow.sender for flow in flows if flow.message_count}
     return bool(senders - {CLIENTS})
 
@@ -152,7 +162,7 @@ def is_recorded_write(case: SweepCase, recorded: Sequence[StepEvent]) -> bool:
 
 
 def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
-    statuses = [it.status for it in coverage.cases]
+    statuses = [entry.status for entry in coverage.cases]
     if count := statuses.count(SweepStatus.NOT_RUN):
         yield Gap(
             GapCode.CASES_NOT_RUN,
@@ -161,6 +171,7 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
             if coverage.is_stopped
             else "Allow more time with `--max-time`, or continue the sweep with `--resume`.",
         )
+
     is_empty_shard = coverage.has_other_shards and not statuses
     if set(statuses) <= {SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED} and not is_empty_shard:
         remedy = (
@@ -180,8 +191,11 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
             f"no selected case matches {', '.join(coverage.unmatched_options)}",
             "Correct or remove that option. `--list --depth 2` shows all cases.",
         )
+
     has_races = any(
-        it.case.faults[0].fault.effect.is_hold for it in coverage.cases if not it.case.request
+        entry.case.faults[0].fault.effect.is_hold
+        for entry in coverage.cases
+        if not entry.case.request
     )
     if has_races and coverage.client_count == 1:
         yield _SINGLE_CLIENT
@@ -213,18 +227,22 @@ def _recurs(step: Step, attempt: Collection[Step], recorded: Collection[Step]) -
         return True
     family = _get_family(step)
     # An ID that lacks a digit by chance is covered by the step in which the other IDs are masked.
-    siblings = (it for it in recorded if it != step and _get_family(it) == family)
-    if any(_is_masked_form(it.request, step.request) for it in siblings):
+    siblings = (other for other in recorded if other != step and _get_family(other) == family)
+    if any(_is_masked_form(sibling.request, step.request) for sibling in siblings):
         return False
-    return any(_get_family(it) == family and it not in recorded for it in attempt)
+    return any(_get_family(other) == family and other not in recorded for other in attempt)
 
 
 def _get_family(step: Step) -> tuple[str, str, str]:
+    """Return a step's sender, its receiver, and the first word of its label, such as "POST"."""
     return step.sender, step.receiver, step.request.partition(" ")[0]
 
 
 def _is_masked_form(masked: str, label: str) -> bool:
-    return fnmatchcase(label, masked) and all(label.count(it) == masked.count(it) for it in "/: ")
+    """Return whether the pattern `masked` matches `label`, with no `*` spanning a separator."""
+    return fnmatchcase(label, masked) and all(
+        label.count(separator) == masked.count(separator) for separator in "/: "
+    )
 
 
 def _make_write_gap(step: Step) -> Gap:
@@ -237,7 +255,9 @@ def _make_write_gap(step: Step) -> Gap:
 
 
 def _list_untested_flows(coverage: SweepCoverage) -> list[TrafficFlow]:
-    return [it for it in coverage.recording.traffic.flows if it.kind is not TrafficKind.POSITIONAL]
+    return [
+        flow for flow in coverage.recording.traffic.flows if flow.kind is not TrafficKind.POSITIONAL
+    ]
 
 
 def _is_housekeeping(flow: TrafficFlow, coverage: SweepCoverage) -> bool:

@@ -21,7 +21,7 @@ EXTRA_SECONDS = 2
 
 
 def observe_idle_run(plan: Plan, duration: Nanos, executor: ExecutorConfig) -> ObservedActivity:
-    """Return what the system of a recording does by itself, or no activity after an error.
+    """Return what a system does without clients, or no activity after an error.
 
     Args:
         plan: The plan of the recording.
@@ -32,7 +32,7 @@ def observe_idle_run(plan: Plan, duration: Nanos, executor: ExecutorConfig) -> O
     options = {**plan.driver_options, "cooldown": serialize_duration(seconds * SECOND)}
     idle = replace(plan, ops=(), time_limit=SECOND, driver_options=options)
     ((_, _, result),) = executor.imap_unordered(
-        _run_without_queries, [idle], 1, lambda it: run_timeout(it) + seconds
+        _run_without_queries, [idle], 1, lambda idle_plan: run_timeout(idle_plan) + seconds
     )
     return result if isinstance(result, ObservedActivity) else ObservedActivity()
 

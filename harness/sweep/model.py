@@ -84,6 +84,7 @@ class ScenarioModel:
             return f"it got {run.faulted.reply}, but {recorded.reply} in the recording"
         if self.modes[name] is StartMode.FRESH:  # No state can have been lost.
             return ""
+
         changed = {change.key for change in run.faulted.effects}
         missing = {key.table for key in recorded.tables if key not in changed}
         has_writes = any(event.kind is StepKind.WRITE for event in self.list_caused(run.faulted))
@@ -125,7 +126,8 @@ class ScenarioModel:
             for event in sample.steps:
                 if has_replied and event.kind is StepKind.WRITE:
                     return True
-                has_replied |= event.step.sender == CLIENTS and event.is_reply
+                if event.step.sender == CLIENTS and event.is_reply:
+                    has_replied = True
             if sample.latency > MS:
                 return True
         return False
@@ -150,9 +152,13 @@ class ScenarioModel:
         ]
 
     def cannot_write(self, name: RequestId) -> bool:
-        """Return whether no fault should make a request write. A refused one might get through."""
+        """Return whether a request is a read or a redirect that changes no compared table.
+
+        A rejected write does not qualify, because a fault might let it through.
+        """
         sample = self.samples[name][0]
-        is_read = sample.is_safe or sample.reply.status // 100 == 3
+        is_redirect = 300 <= sample.reply.status < 400
+        is_read = sample.is_safe or is_redirect
         return is_read and not self.list_compared_tables(name)
 
     def summarize_requests(self) -> list[RequestSummary]:

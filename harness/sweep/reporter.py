@@ -85,19 +85,17 @@ class SweepReporter:
             or self.blocked_calls
         ):
             return
-        usual = [
-            note
-            for other in (self._baseline.recorded, self._baseline.scenario_run)
-            if other
-            for note in other.notes
-        ]
+
+        usual = list(self._baseline.recorded.notes)
+        if self._baseline.scenario_run:
+            usual += self._baseline.scenario_run.notes
         for note in run.notes:
             if note.code is NoteCode.SERVICE_UNREACHABLE and note not in usual:
                 message = "a call to an outside server occurred only under faults, and was blocked"
                 self.blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, note.message)]
 
     def announce(self, case: SweepCase) -> list[SearchEvent]:
-        """Report the findings of which a case is the first."""
+        """Return an event for the unaccepted findings that this case is the first to show."""
         if not self._table.get_result(case).failed_case:
             return []
         new = [
@@ -211,6 +209,7 @@ class SweepReporter:
         self._table.state = replace(
             self._table.state, obsolete=obsolete, labels=recording.facts.labels
         )
+
         notes = list(recording.stores.omitted)
         if result.cases or extent.thorough_cases:
             notes += extent.describe()
@@ -218,6 +217,7 @@ class SweepReporter:
             f"This no longer occurs, so `weaklink accept` removes it: {entry}"
             for entry in obsolete.entries
         ]
+
         requests = [
             replace(request, is_complete=request.label in scope.complete)
             for request in self._baseline.model.summarize_requests()

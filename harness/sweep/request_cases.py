@@ -66,36 +66,11 @@ def list_request_cases(
     """Return a case for each selected fault at each step of a target, the most promising first."""
     sites = [site for name in model.targets for site in _list_sites(model, name)]
     sites += _list_housekeeping_sites(model, sites)
-    traced = [event for seen in model.samples.values() for it in seen for event in it.steps]
-    pools = sweep_cases.find_connection_pools([*traced, *model.recording.idle_steps])
-    # A query that repeatedly finds nothing in the middle of a request is no poll.
-    last_events = {it.connection: it for it in traced}.values()
-    waiting = sweep_cases.find_waiting_steps(model.recorded_steps)
-    waiting &= {it.step for it in (*model.recording.idle_steps, *last_events)}
-    waiting |= sweep_cases.find_waiting_steps(traced)  # The deliveries.
-    from_children = {it.step for it in model.recorded_steps if it.is_from_child}
-    reads = set(filter(model.cannot_write, model.targets))
-    empty_reads = _find_empty_reads(sites)
-    cases: list[tuple[SweepCase, Hashable]] = []
-    for site in sites:
-        event = replace(site.event, is_from_child=site.event.step in from_children)
-        effects = sweep_cases.list_effects(event, targets, depth)
-        effects += [StepEffect.RESET] * ((site.request, event.step) in empty_reads)
-        if depth == 1 and event.kind is StepKind.WRITE and event.step.sender != CLIENTS:
-            # One request can race with its own job, as when that is enqueued before the commit.
-            effects += [StepEffect.HOLD] * (event.step.receiver != DISK)
-        for placed in sweep_cases.place_faults(event, effects, targets):
-            case = _make_case(model, site, placed)
-            effect = placed.fault.effect
-            step = event.step
-            key = _get_equivalence_key(site, placed, is_read=site.request in reads)
-            if effect in sweep_cases.DISCONNECTIONS and step in waiting:
-                case = replace(case, cost=sweep_cases.WAITING_COST)
-                key = step.sender, step.receiver, step.request.partition(" ")[0], effect
-            pool = None if effect is StepEffect.OUTAGE else pools.get(event.connection)
-            cases.append((case, (key, pool if event.protocol in sweep_cases.DATASTORES else None)))
+    cases = _list_step_cases(model, sites, targets, depth)
     cases += _list_backlogs(model, [case for case, _ in cases])
     cases += _list_double_submits(model, sites)
+
+    reads = set(filter(model.cannot_write, model.targets))
     commit_points = Counter(
         site.request
         for site in sites
@@ -112,6 +87,57 @@ def list_request_cases(
         if is_selected(case):
             distinct.setdefault(key, case)
     return list(distinct.values())
+
+
+def _list_step_cases(
+    model: ScenarioModel, sites: Sequence[_FaultSite], targets: SweepTargets, depth: int
+) -> list[tuple[SweepCase, Hashable]]:
+    """Return a case for each fault at each site, with a key that equivalent cases share."""
+    traced: list[StepEvent] = []
+    for samples in model.samples.values():
+        for sample in samples:
+            traced += sample.steps
+    pools = sweep_cases.find_connection_pools([*traced, *model.recording.idle_steps])
+    waiting = _find_polls_and_deliveries(model, traced)
+    from_children = {event.step for event in model.recorded_steps if event.is_from_child}
+    reads = set(filter(model.cannot_write, model.targets))
+    empty_reads = _find_empty_reads(sites)
+
+    cases: list[tuple[SweepCase, Hashable]] = []
+    for site in sites:
+        step = site.event.step
+        event = replace(site.event, is_from_child=step in from_children)
+        effects = sweep_cases.list_effects(event, targets, depth)
+        if (site.request, step) in empty_reads:
+            effects.append(StepEffect.RESET)
+        is_between_services = step.sender != CLIENTS and step.receiver != DISK
+        if depth == 1 and event.kind is StepKind.WRITE and is_between_services:
+            # One request can race with its own job, as when that is enqueued before the commit.
+            effects.append(StepEffect.HOLD)
+
+        for placed in sweep_cases.place_faults(event, effects, targets):
+            case = _make_case(model, site, placed)
+            effect = placed.fault.effect
+            key = _get_equivalence_key(site, placed, is_read=site.request in reads)
+            if effect in sweep_cases.DISCONNECTIONS and step in waiting:
+                case = replace(case, cost=sweep_cases.WAITING_COST)
+                command = step.request.partition(" ")[0]
+                key = step.sender, step.receiver, command, effect
+            pool = None
+            if event.protocol in sweep_cases.DATASTORES and effect is not StepEffect.OUTAGE:
+                pool = pools.get(event.connection)
+            cases.append((case, (key, pool)))
+    return cases
+
+
+def _find_polls_and_deliveries(model: ScenarioModel, traced: Sequence[StepEvent]) -> set[Step]:
+    """Return the steps at which a service waits for work, given the steps of the reference runs."""
+    # A query that repeatedly finds nothing in the middle of a request is not a poll.
+    last_by_connection = {event.connection: event for event in traced}
+    polls = sweep_cases.find_waiting_steps(model.recorded_steps)
+    polls &= {event.step for event in (*model.recording.idle_steps, *last_by_connection.values())}
+    deliveries = sweep_cases.find_waiting_steps(traced)
+    return polls | deliveries
 
 
 def _is_commit_point(event: StepEvent) -> bool:
@@ -194,8 +220,13 @@ def _list_backlogs(
 def _find_empty_reads(sites: Sequence[_FaultSite]) -> set[tuple[RequestId, Step]]:
     """Return the reads of services that find nothing, and so have no reply that is a step."""
     unanswered = Counter[tuple[RequestId, Step]]()
-    for site in (it for it in sites if not it.is_housekeeping):
-        if (event := site.event).kind is StepKind.READ and event.step.sender != CLIENTS:
+    for site in sites:
+        event = site.event
+        if (
+            event.kind is StepKind.READ
+            and event.step.sender != CLIENTS
+            and not site.is_housekeeping
+        ):
             unanswered[site.request, event.step] += -1 if event.is_reply else 1
     return {key for key, count in unanswered.items() if count > 0}
 
@@ -206,14 +237,17 @@ def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> S
     cost = sweep_cases.KIND_COSTS[event.kind] + sweep_cases.EFFECT_COSTS.get(effect, 0)
     if effect in _UNCERTAIN_CALL_COSTS and _is_call_with_effects(event):
         cost = _UNCERTAIN_CALL_COSTS[effect]
+    if site.is_housekeeping:
+        cost += sweep_cases.BACKGROUND_COST
+
     return SweepCase(
         (replace(placed, fault=replace(placed.fault, after=site.after)),),
-        cost + sweep_cases.BACKGROUND_COST * site.is_housekeeping,
+        cost,
         sweep_cases.awaits_retries(event, effect),
         site.request,
         model.titles[site.request],
         is_required=site.is_regular and event.kind is StepKind.WRITE and not site.after,
-        step_timeout=model.recording.idle_time * site.is_housekeeping,
+        step_timeout=model.recording.idle_time if site.is_housekeeping else 0,
         is_default=_is_default(model, site, placed.fault),
     )
 
@@ -232,8 +266,11 @@ def _get_equivalence_key(site: _FaultSite, placed: PlacedFault, *, is_read: bool
     scope = site.request, site.is_housekeeping
     if is_read:  # Only the recovery is at stake.
         return link, effect, fault.error
-    if (key := sweep_cases.get_equivalence_key(event, placed)) is not placed:
+
+    key = sweep_cases.get_equivalence_key(event, placed)
+    if key is not placed:  # The fault has equivalents even under the whole workload.
         return key, site.request if event.kind is StepKind.WRITE else None
+
     is_passive = event.protocol in sweep_cases.DATASTORES or event.kind is StepKind.SETUP
     if event.kind is StepKind.WRITE or not is_passive or effect in _STATEMENT_FAILURES:
         return scope, placed
@@ -244,39 +281,51 @@ def _get_equivalence_key(site: _FaultSite, placed: PlacedFault, *, is_read: bool
 
 def _list_sites(model: ScenarioModel, name: RequestId) -> Iterator[_FaultSite]:
     """Yield the steps that most executions of a request have."""
-    executions = [dict(_number_calls(model, it)) for it in model.samples[name]]
+    executions = [dict(_number_calls(model, sample)) for sample in model.samples[name]]
     counts = Counter(call for sites in executions for call in sites)
     usual = {
         call: site
-        for it in executions
-        for call, site in it.items()
-        if 2 * counts[call] > len(executions)
+        for sites in executions
+        for call, site in sites.items()
+        if counts[call] > len(executions) / 2
     }
+
     for (key, number), site in usual.items():
+        is_last_call = (key, number + 1) not in usual
+        if number > MAX_CALLS and not is_last_call:
+            continue
         is_regular = counts[key, number] == len(executions)
-        if (number <= MAX_CALLS or (key, number + 1) not in usual) and (
-            is_regular or not site.after
-        ):
-            place = ", ".join(filter(None, (site.event.site, f"call {number}" * (number > 1))))
-            yield replace(site, event=replace(site.event, site=place), is_regular=is_regular)
+        if site.after and not is_regular:
+            continue
+
+        place = site.event.site
+        if number > 1:
+            place = f"{place}, call {number}" if place else f"call {number}"
+        yield replace(site, event=replace(site.event, site=place), is_regular=is_regular)
 
 
 def _number_calls(
     model: ScenarioModel, observed: RequestObservation
 ) -> Iterator[tuple[tuple[StepKey, int], _FaultSite]]:
-    """Yield each step with its number. One that shares its label with a poll gets an anchor."""
+    """Yield `((key, n), site)` for each step of a request, where this is the nth step with `key`.
+
+    If an idle system polls with the same step, the number of earlier occurrences depends on timing.
+    Such a step is counted from an anchor instead: its sender's last step that is not a poll.
+    """
     polled = {key[:2] for key in model.idle_keys}
     label = observed.request.label
     calls = Counter[StepKey]()
     writes = Counter[str]()
     anchors: dict[str, StepAnchor] = {}  # By sender.
     since_anchor = Counter[Hashable]()
+
     for position, traced in enumerate(observed.steps):
         event = replace(traced, time=position)
         step = traced.step
         anchor = None
         if step.sender == CLIENTS and generalize_labels(label, step.request) == label:
             event = replace(event, step=replace(step, request=label))
+
         if (step, event.is_reply) not in polled:
             anchors[step.sender] = StepAnchor(step, event.is_reply, event.occurrence)
         elif anchor := anchors.get(step.sender):
@@ -284,22 +333,31 @@ def _number_calls(
             event = replace(event, occurrence=since_anchor[anchor, step, event.is_reply])
         else:
             event = replace(event, occurrence=1)
-        calls[key := get_step_key(event)] += 1
+
+        key = get_step_key(event)
+        calls[key] += 1
         yield (key, calls[key]), _FaultSite(observed.request, event, anchor, writes[step.sender])
-        writes[step.sender] += event.kind is StepKind.WRITE and not event.is_reply
+        if event.kind is StepKind.WRITE and not event.is_reply:
+            writes[step.sender] += 1
 
 
 def _list_housekeeping_sites(model: ScenarioModel, sites: Sequence[_FaultSite]) -> list[_FaultSite]:
-    """Place each other step of an idle system in the request that uses its sender the most."""
-    covered = {get_step_key(it.event) for it in sites}
-    usage = Counter((it.request, it.event.step.sender) for it in sites)
+    """Return a site for each step of the idle system that `sites` lack.
+
+    Every case needs a request, so each step is assigned to the one that uses its sender the most.
+    """
+    if not model.targets:
+        return []
+
+    covered = {get_step_key(site.event) for site in sites}
+    usage = Counter((site.request, site.event.step.sender) for site in sites)
     return [
         _FaultSite(
             max(model.targets, key=lambda name: usage[name, event.step.sender]),
             replace(event, occurrence=1, time=len(sites) + position),
             is_housekeeping=True,
         )
-        for position, event in enumerate(model.recording.idle_steps if model.targets else ())
+        for position, event in enumerate(model.recording.idle_steps)
         if get_step_key(event) not in covered
     ]
 
@@ -335,15 +393,18 @@ def select_load_cases(
     Those are all cases at steps that only the workload reaches. Each link also gets a deploy, an
     outage and the crash of a child process.
     """
-    known = {(it.step, it.site) for seen in model.samples.values() for it in seen[0].steps}
-    known |= {(it.step, it.site) for it in model.recording.idle_steps}
-    unreached = {
-        it.step
-        for it in events
-        if (it.step, it.site) not in known
-        and it.kind is not StepKind.SETUP
-        and (it.kind is not StepKind.READ or (it.occurrence > 1 and it.time < time_limit))
+    known = {
+        (event.step, event.site) for samples in model.samples.values() for event in samples[0].steps
     }
+    known |= {(event.step, event.site) for event in model.recording.idle_steps}
+    unreached = {
+        event.step
+        for event in events
+        if (event.step, event.site) not in known
+        and event.kind is not StepKind.SETUP
+        and (event.kind is not StepKind.READ or (event.occurrence > 1 and event.time < time_limit))
+    }
+
     selected: dict[Hashable, SweepCase] = {}
     for case in cases:
         fault = case.faults[0].fault
@@ -357,10 +418,10 @@ def select_load_cases(
 def make_case_spec(case: SweepCase, effect_timeout: Nanos) -> CaseSpec:
     """Return a case for a session. The step of a second fault is awaited for `effect_timeout`."""
     assert case.request is not None
-    faults = tuple((it.fault, _choose_duration(it)) for it in case.faults)
+    faults = tuple((placed.fault, _choose_duration(placed)) for placed in case.faults)
     if case.kind is CaseKind.DOUBLE_SUBMIT:  # The session sends both requests itself.
         faults = ()
-    timeout = effect_timeout if faults[1:] else case.step_timeout
+    timeout = effect_timeout if len(faults) > 1 else case.step_timeout
     return CaseSpec(str(case), faults, case.kind, case.awaits_retries, timeout)
 
 

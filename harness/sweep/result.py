@@ -168,11 +168,17 @@ class SweepResult(Struct, frozen=True):
             return EXIT_UNKNOWN
         if self.recording.exit_code != EXIT_OK:
             return self.recording.exit_code
-        listed = {(case, SweepStatus.FAILED.value) for it in self.findings for case in it.cases}
-        statuses = {it.status for it in self.cases if (it.description, it.status) not in listed}
+
+        # A failed case that belongs to a finding counts only if that finding is not accepted.
+        in_findings = {case for finding in self.findings for case in finding.cases}
+        statuses = {
+            case.status
+            for case in self.cases
+            if not (case.status == SweepStatus.FAILED.value and case.description in in_findings)
+        }
         codes = [code for code, status in STATUS_BY_EXIT_CODE.items() if status in statuses]
         codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
-        codes += [EXIT_FAILED for it in self.findings if it.accepted_reason is None]
+        codes += [EXIT_FAILED for finding in self.findings if finding.accepted_reason is None]
         if self.error:
             codes.append(self.error.exit_code or EXIT_ERROR)
         if not self.has_listed_cases:
@@ -241,6 +247,7 @@ def write_sweep_reports(
         page = directory / PAGE_FILE
         write_atomic(page, sweep_report.render_page(name, report))
         result = replace(result, page=page)
+
     state = replace(
         state, findings=result.findings, requests=result.requests, coverage=result.coverage
     )
@@ -249,6 +256,7 @@ def write_sweep_reports(
             state = replace(load_sweep_state(directory / STATE_FILE), obsolete=AcceptedFindings())
     state = replace(state, exit_code=result.exit_code, gaps=result.gaps, notes=result.notes)
     write_json(directory / STATE_FILE, state)
+
     if junit_path and result.recording:
         tests = sweep_report.list_junit_tests(report)
         junit.write_junit_xml(junit_path, [result.recording], extra_tests=tests)

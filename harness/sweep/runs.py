@@ -61,6 +61,7 @@ class RunPlanner:
         """Return the run of a task."""
         if task.request is None:
             return self._plan_load_case(task)
+
         checkpoints = {
             StartMode.REPLAY: model.recorded[task.request].checkpoint,
             StartMode.RESTORE: FIRST_CHECKPOINT,
@@ -78,12 +79,14 @@ class RunPlanner:
             has_checks=self.has_checks,
             advances_sequences=task.number == REFERENCE_RUNS,
         )
+
         if task.case is None:
             # With other seeds than the cases, a random ID does not look like a constant.
             plan = replace(self.plan, seed=self.plan.seed + task.number)
             position = list(model.recorded).index(task.request) + 1
             run = self._save_session(plan, spec, f"request-{position}-{task.mode}-{task.number}")
             return replace(run, is_screening=True)
+
         run = self._save_session(replace(self.plan, title=str(task.case)), spec, task.case.key)
         if spec.checkpoint:
             self.discard(run.plan)  # Its references are valid only for this sweep's checkpoints.

@@ -40,6 +40,7 @@ def find_scenario_gaps(
     stores = model.recording.stores
     known = {*ignored, *stores.observed, *dict(stores.failed)}
     known |= {name for name, nodes in services.items() if not known.isdisjoint(nodes)}
+
     gaps = list(_find_unswept_requests(model, run, has_checks=has_checks))
     for name in model.targets:
         samples = model.samples[name]

@@ -195,6 +195,7 @@ class CaseScheduler:
         groups = defaultdict[tuple[RequestId, ControlSpec], list[_Suspect]](list)
         for suspect in self._suspects.values():
             groups[suspect.request, replace(suspect.control, wait=0)].append(suspect)
+
         for (name, control), suspects in groups.items():
             if any(suspect.awaited for suspect in suspects):
                 continue
@@ -209,8 +210,9 @@ class CaseScheduler:
     def _add_control(self, name: RequestId, control: ControlSpec) -> SweepTask:
         self._control_counts[name] += 1
         number = REFERENCE_RUNS + self._control_counts[name]
-        self._urgent.append(SweepTask(name, self._model.modes[name], None, control, number))
-        return self._urgent[-1]
+        task = SweepTask(name, self._model.modes[name], control=control, number=number)
+        self._urgent.append(task)
+        return task
 
     # Results
 
@@ -219,7 +221,9 @@ class CaseScheduler:
         self._running.remove(task)
         name = task.request
         if name and (task.mode is not self._model.modes[name] or name in self._model.unswept):
-            self._pending += [task.case] if task.case else []
+            # The request's start mode has changed during the run, so its result is obsolete.
+            if task.case:
+                self._pending.append(task.case)
         elif task.case and run.error:
             self._finish_with_error(task.case, run)
         elif task.case and name:
@@ -228,6 +232,7 @@ class CaseScheduler:
             self._finish_load_case(task.case, run)
         else:
             self._finish_run_without_fault(task, run)
+
         self._conclude_learning()
         while self._resolve_suspect():
             pass
@@ -284,6 +289,7 @@ class CaseScheduler:
         for case in [case for case in self._suspects if case.request == name]:
             del self._suspects[case]
             self._pending.append(case)
+
         mode = _SLOWER_MODES.get(model.modes[name])
         if mode is None or not self._can_run_scenario:
             model.unswept[name] = reason
@@ -300,6 +306,7 @@ class CaseScheduler:
         if must_work and not has_worked(self._model.profiles[name], first):
             self._slow_down(name, f"it has stopped working without a fault, and got {first.reply}")
             return
+
         if task == self._health_check:
             self._health_check = None
         self._controls[name].append((task.control, record))
@@ -316,8 +323,8 @@ class CaseScheduler:
             return
         result = describe_run(case, run)
         if result.status is SweepStatus.PASSED and len(case.faults) == 1:
-            seconds = list_second_faults(case, run.steps, self._load_steps, self._targets)
-            result = replace(result, second_faults=tuple(seconds))
+            second_faults = list_second_faults(case, run.steps, self._load_steps, self._targets)
+            result = replace(result, second_faults=tuple(second_faults))
         self.results[case] = result
 
     def _finish_request_case(self, name: RequestId, case: SweepCase, run: RunResult) -> None:
@@ -345,6 +352,7 @@ class CaseScheduler:
     # Verdicts
 
     def _list_controls(self, suspect: _Suspect) -> list[tuple[ControlSpec, CaseRecord]]:
+        """Return the finished controls that differ from the suspect's only in their wait."""
         own = suspect.control
         return [
             (spec, record)
@@ -357,11 +365,16 @@ class CaseScheduler:
         return classify_with_controls(profile, suspect.record, self._list_controls(suspect))
 
     def _list_new(self, suspect: _Suspect) -> list[Difference]:
+        """Return the suspect's differences that no earlier case has confirmed."""
         differences = self._classify(suspect)
         return [found for found in differences if not _list_facts([found]) <= self._confirmed]
 
     def _count_missing_controls(self, suspect: _Suspect) -> int:
-        """Require one control after the case. For random values, earlier ones count too."""
+        """Return how many more controls must run before a suspect can be decided.
+
+        A new difference needs one control that started after the case. If only values differ, they
+        may be random, so `VALUE_CONTROLS` are needed in total, including earlier controls.
+        """
         new = self._list_new(suspect)
         if not (new or self._may_have_expired(suspect)):
             return 0
@@ -395,6 +408,10 @@ class CaseScheduler:
         return False
 
     def _decide(self, case: SweepCase, suspect: _Suspect) -> None:
+        """Record the result of a case, or run the case again if only values differ.
+
+        A changed value counts only if a second run changes one of the same columns.
+        """
         differences = self._classify(suspect)
         new = self._list_new(suspect)
         if _has_only_changed_values(new) and not describe_run(case, suspect.run).failures:
@@ -404,6 +421,7 @@ class CaseScheduler:
                 return
             if _list_columns(self._changed_values[case]).isdisjoint(_list_columns(new)):
                 differences = tuple(found for found in differences if found not in new)
+
         self._confirmed |= _list_facts(differences)
         result = describe_run(case, suspect.run, differences)
         if result.status is SweepStatus.PASSED:
@@ -422,17 +440,22 @@ class CaseScheduler:
 
 
 def _describe_unconfirmed(case: SweepCase, differences: Sequence[Difference]) -> CaseResult:
-    seen = [describe_difference(found) for found in differences[:1]]
+    summary = "the sweep ended before its control"
+    if differences:
+        summary += f": {describe_difference(differences[0])}"
     return CaseResult(
         str(case),
         SweepStatus.UNKNOWN,
-        summary=": ".join(["the sweep ended before its control", *seen]),
+        summary=summary,
         remedy="Continue the sweep with `--resume`.",
     )
 
 
 def _list_facts(differences: Iterable[Difference]) -> set[Hashable]:
-    """Return what a control must have left standing, for differences to count without another."""
+    """Split differences into keys that identify the same deviation in other cases.
+
+    Once a control has confirmed a key, later cases with that key need no further control.
+    """
     facts: set[Hashable] = set()
     for found in differences:
         for deviation in found.deviations:
@@ -444,7 +467,9 @@ def _list_facts(differences: Iterable[Difference]) -> set[Hashable]:
 
 
 def _list_columns(differences: Iterable[Difference]) -> set[tuple[TableKey, str]]:
-    return {(item.key, item.column) for found in differences for item in found.deviations}
+    return {
+        (deviation.key, deviation.column) for found in differences for deviation in found.deviations
+    }
 
 
 def _has_only_changed_values(differences: Sequence[Difference]) -> bool:

@@ -87,6 +87,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     """
     if sweep.depth not in (1, 2):
         raise UserError(f"depth: expected 1 or 2, got {sweep.depth!r}")
+
     plan = plan_loader.load_sweep_plan(name, options.overrides, sweep.command, sweep.entry)
     executor = options.executor
     executor.select_shard(())  # Report an invalid --shard before the first run.
@@ -94,6 +95,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     if _can_run_side_by_side(plan) and not (executor.jobs or executor.dask_scheduler):
         admission = RunAdmission()
         options = replace(options, executor=replace(executor, jobs=admission.max_runs))
+
     source = _SweepSource(plan, options, sweep, admission)
     if admission:  # There will be dozens of workers.
         imported = [name for name in list(sys.modules) if name.startswith("weaklink.")]
@@ -176,21 +178,24 @@ class _SweepSource(CaseSource[SweepResult]):
         assert self._baseline.recorded is not None
         if self._options.is_interactive:  # The person's time does not count.
             self._clock.restart_time_limit()
+
         yield from self._learn_requests()
         if self.is_stopped:
             return
+
         self._clock.begin_phase("trying")
         cases = self._table.select()
         steps = {(event.step, event.site) for event in self._baseline.recorded.steps}
         yield StepsRecorded(len(steps), len(cases))
         if self._options.list_only:
             return
-        for (
-            gap
-        ) in self._reporter.get_coverage().scenario_gaps:  # The user may prefer to start again now.
+
+        # Report these gaps early, because the user may prefer to fix them and start again.
+        for gap in self._reporter.get_coverage().scenario_gaps:
             if gap.code not in self._plan.accept_gaps:
                 yield SearchNotice(f"gap: {gap.message} [{gap.code}]\n  {gap.remedy}")
         yield from self._generate_case_batches(cases)
+
         if gaps.needs_idle_run(self._reporter.get_coverage()) and not self.is_stopped:
             yield SearchNotice("running without clients, to recognize housekeeping")
             traffic = self._baseline.recorded.traffic
@@ -222,11 +227,12 @@ class _SweepSource(CaseSource[SweepResult]):
         early = [case for case in cases if case.cost < sweep_cases.SECOND_FAULT_COST]
         late = [case for case in cases if case.cost >= sweep_cases.SECOND_FAULT_COST]
         yield self._schedule(early)
-        seconds: dict[str, SweepCase] = {}
+
+        by_fault: dict[str, SweepCase] = {}
         for first in early:
             for case in self._table.get_result(first).second_faults:
-                seconds.setdefault(str(case.faults[-1]), case)  # Once for each step of a recovery.
-        yield self._schedule([*self._table.add(seconds.values()), *late])
+                by_fault.setdefault(str(case.faults[-1]), case)  # Once for each step of a recovery.
+        yield self._schedule([*self._table.add(by_fault.values()), *late])
 
     def _schedule(self, cases: Sequence[SweepCase]) -> RunBatch:
         self._scheduler.add(
@@ -279,11 +285,13 @@ class _SweepSource(CaseSource[SweepResult]):
         self._reporter.error = scheduler.error
         events: list[SearchEvent] = [SearchNotice(message) for message in scheduler.notices]
         scheduler.notices.clear()
+
         if task.case:
             self._reporter.note_blocked_calls(run)
             self._deferred[task.case] = plan, run
         elif run is not scheduler.error:
             self._baseline.runs.discard(plan)
+
         decisions = {}
         for case in [case for case in self._deferred if not scheduler.is_undecided(case)]:
             case_plan, case_run = self._deferred.pop(case)

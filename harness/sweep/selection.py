@@ -45,7 +45,8 @@ class CaseSelection(Struct, frozen=True):
 
     def check_names(self, services: Collection[str]) -> None:
         """Raise UserError for an unknown service or effect, given the system's services."""
-        effects = [*map(str, StepEffect), *sorted({name for it in DECODERS for name in it.errors})]
+        errors = {error for decoder in DECODERS for error in decoder.errors}
+        effects = [*map(str, StepEffect), *sorted(errors)]
         for noun, names, known in (
             ("service", self.services, [*services, CLIENTS, DISK]),
             ("effect", [*self.effects, *self.skipped_effects], effects),
@@ -61,7 +62,7 @@ class CaseSelection(Struct, frozen=True):
         text = f"{step.request} ({first.site})".lower()
         return (
             (not self.services or step.sender in self.services or step.receiver in self.services)
-            and (not self.steps or any(it.lower() in text for it in self.steps))
+            and (not self.steps or any(fragment.lower() in text for fragment in self.steps))
             and self.includes_request(case.title)
             and (not self.cases or case.key in self.cases)
             and all(map(self._includes_effect, case.faults))
@@ -71,7 +72,8 @@ class CaseSelection(Struct, frozen=True):
         """Yield each value as a command-line option, with the selection narrowed to it."""
         for name in ("services", "steps", "effects", "requests", "cases"):
             for value in getattr(self, name):
-                yield f"--{name[:-1]} {shlex.quote(value)}", replace(self, **{name: [value]})
+                option = f"--{name.removesuffix('s')} {shlex.quote(value)}"
+                yield option, replace(self, **{name: [value]})
 
     def _includes_effect(self, placed: PlacedFault) -> bool:
         names = {placed.fault.effect, placed.fault.error}
