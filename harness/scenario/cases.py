@@ -99,6 +99,7 @@ class CaseRunner:
             await self._prober.settle()
         for script in scripts[: scripts.index(self._target.script)]:
             await self._prober.run_other_script(script)
+
         async with self._watcher.run_script(self._target.script) as run:
             request: HeldRequest | None
             if spec.start is StartMode.REPLAY:
@@ -109,11 +110,13 @@ class CaseRunner:
                 reason = run.failure or "it ended first"
                 problem = f"the scenario did not send {self._target.label} again: {reason}"
                 return replace(self._blank, problem=problem)
+
             if self._is_command:
                 await self._prober.settle()
             if spec.advances_sequences:
                 await self._watcher.observer.advance_sequences()
             watch = await self._watcher.start_watch()
+
             if spec.case:
                 return await self._run_case(spec.case, run, request, watch)
             if spec.control:
@@ -121,31 +124,37 @@ class CaseRunner:
             return await self._run_reference(request, watch)
 
     async def _run_reference(self, request: HeldRequest, watch: EffectWatch) -> CaseRecord:
+        """Observe the request without a fault: once, sent again, and in a new run of its script."""
         reply = await await_reply(request.send())
         quiet_time = min(self._periods.settle, _REFERENCE_QUIET_TIME)
         await watch.wait_until_quiet(max(self._window, quiet_time))
         first = watch.summarize(self._target, request, reply)
+
         reply = await await_reply(request.retry())
         await watch.wait_until_quiet(self._window + first.latency)
         second = replace(watch.summarize(self._target, request, reply), steps=())
         result = replace(self._blank, faulted=first, retry=second)
         if self._is_command:
             return result
+
         probe = await self._prober.observe_another(None, self._window + first.latency)
         return replace(result, probe=probe)
 
     async def _run_control(
         self, control: ControlSpec, request: HeldRequest, watch: EffectWatch
     ) -> CaseRecord:
+        """Reproduce the restarts and the wait of a case without its fault, then retry and probe."""
         reply = ClientReply()
         if control.sends_first:
             reply = await await_reply(request.send())
             await self._watch_attempt(self._blank, request, reply, watch, self._window)
+
         for node in control.restarted:
             await self._apply([KillNode(node)])
             await self._apply([StartNode(node)])
         await asyncio.sleep(max(0, watch.started + control.wait - self._watcher.now()) / SECOND)
         await watch.wait_until_quiet(self._window)
+
         result = replace(self._blank, faulted=watch.summarize(self._target, request, reply))
         result = await self._retry(result, request, watch)
         return await self._prober.probe(result, self._profile)
@@ -153,6 +162,7 @@ class CaseRunner:
     async def _run_case(
         self, case: CaseSpec, run: ScriptRun, request: HeldRequest, watch: EffectWatch
     ) -> CaseRecord:
+        """Inject the faults, watch the request's effects, and then check the recovery."""
         watcher = self._watcher
         crashes = watcher.cluster.count_crashes()
         if case.kind is CaseKind.DOUBLE_SUBMIT:
@@ -166,9 +176,10 @@ class CaseRunner:
         hold = self._periods.settle if case.awaits_retries else self._window
         async with watcher.polling_properties():
             result = await self._watch_attempt(result, request, reply, watch, hold)
-        if watcher.poller:  # Their wait can be longer.
+        if watcher.poller:  # Properties may wait longer than effects, so watch those again.
             await watcher.poller.wait_until_holding()
             result = await self._watch_attempt(result, request, reply, watch, hold)
+
         self._restarted.update(watcher.cluster.count_crashes() - crashes)
         result = replace(result, restarted=tuple(sorted(self._restarted)))
         if not is_comparable(self._profile.reference, watch.effects):
@@ -180,24 +191,30 @@ class CaseRunner:
     async def _follow_up(
         self, result: CaseRecord, run: ScriptRun, request: HeldRequest, watch: EffectWatch
     ) -> CaseRecord:
-        """Send the request again, or let the scenario continue for the sake of its checks."""
+        """After the faulted attempt, retry the request and probe whether the system recovered.
+
+        If written checks examine the client's history, the client retries and continues on its own.
+        They would not know of a retry by the harness, so they are concluded before any such retry.
+        """
         assert result.faulted is not None
-        first = classify_request(self._profile, result.faulted)
-        is_partial = first is not None and first.outcome is EffectOutcome.PARTIAL
-        is_decided = first is not None and first.outcome is not EffectOutcome.EXTRA
-        is_retried = request.is_repeatable and not is_like(
-            result.faulted.reply, self._profile.reply
-        )
+        difference = classify_request(self._profile, result.faulted)
+        is_partial = difference is not None and difference.outcome is EffectOutcome.PARTIAL
+        is_decided = difference is not None and difference.outcome is not EffectOutcome.EXTRA
+        has_usual_reply = is_like(result.faulted.reply, self._profile.reply)
+        client_may_retry = request.is_repeatable and not has_usual_reply
         has_checked_client = self._spec.has_checks and not self._is_command
-        if has_checked_client and is_retried:
+
+        if has_checked_client and client_may_retry:
             result = await self._watch_own_retries(result, run, watch)
-        if result.retry is None and (is_partial or not (is_decided or has_checked_client)):
+        needs_retry = is_partial or not (is_decided or has_checked_client)
+        if result.retry is None and needs_retry:
             await self._watcher.conclude_properties()
             result = await self._retry(result, request, watch)
             if has_checked_client:
                 return result
         elif has_checked_client:
             await self._prober.advance(run)
+
         result = await self._prober.probe(result, self._profile)
         if has_checked_client and result.has_recovered is not False:
             scripts = self._spec.facts.scripts
@@ -230,6 +247,7 @@ class CaseRunner:
             cleanup.callback(sending.cancel)
             for fault in armed:
                 cleanup.callback(fault.cancel)
+
             for fault, (spec, duration) in zip(armed, case.faults, strict=True):
                 await self._await_step(fault, sending, case.step_timeout)
                 if spec.effect.is_repeat and spec.step.sender == CLIENTS:
@@ -239,8 +257,11 @@ class CaseRunner:
                     backlog = await self._send_backlog(request, sending, duration)
                 async with self._watcher.polling_properties():
                     await fault.wait_until_healed()
-            results = [result for fault in armed for result in await fault.end()]
+            results = []
+            for fault in armed:
+                results += await fault.end()
             reply = await await_reply(sending, self._effect_timeout)
+
         record = replace(
             self._blank,
             kind=case.kind,
@@ -331,6 +352,7 @@ class CaseRunner:
         was_applied = not find_unfinished(profile.reference, watch.effects)
         # The system has already had its time to recover while the rest was awaited.
         is_partial = not was_applied and has_expected_effects(profile.reference, watch.effects)
+
         start = self._watcher.now()
         attempts = 0
         while True:
@@ -347,6 +369,7 @@ class CaseRunner:
             if elapsed > self._periods.recovery:
                 break
             await back_off(elapsed)
+
         result = replace(result, probe_time=self._watcher.now() - start)
         return await self._watch_retry(result, request, reply, watch)
 
@@ -368,6 +391,7 @@ class CaseRunner:
     async def _watch_retry(
         self, result: CaseRecord, request: HeldRequest, reply: ClientReply, watch: EffectWatch
     ) -> CaseRecord:
+        """Wait for the effects of a retry, and add the observation to `result`."""
         profile = self._profile
         faulted = result.faulted
         assert faulted is not None

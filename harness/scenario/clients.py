@@ -72,9 +72,14 @@ def _list_operations(
 ) -> tuple[Mapping[str, SampledOperation], set[str]]:
     """Return the operations by name, and the names of those that only read."""
     if methods := python.operations:
-        return {it.name: it for it in methods}, {it.name for it in methods if it.read_only}
+        read_only = {method.name for method in methods if method.read_only}
+        return {method.name: method for method in methods}, read_only
+
     templates = parse_custom_operations(plan.workload.options)
-    return templates, {name for name, it in templates.items() if all(map(_is_read, it.requests))}
+    read_only = {
+        name for name, template in templates.items() if all(map(_is_read, template.requests))
+    }
+    return templates, read_only
 
 
 def _is_read(request: ServiceRequest) -> bool:

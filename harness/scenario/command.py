@@ -91,8 +91,10 @@ class CommandScenario:
             self._cluster.authority.export(trusted)
             variables = add_trust_variables(variables, str(trusted))
             urls[CA_FILE_PLACEHOLDER] = str(trusted / CA_FILE)
-        argv = tuple(_fill_known(str(it), urls) for it in self._options.command)
-        variables |= {name: _fill_known(it, urls) for name, it in self._options.environment.items()}
+        argv = tuple(_fill_known(str(argument), urls) for argument in self._options.command)
+        variables |= {
+            name: _fill_known(value, urls) for name, value in self._options.environment.items()
+        }
         return ProcessSpec(
             name="the command",
             directory=self._directory,
@@ -112,6 +114,7 @@ class CommandScenario:
         )
         execution.declared = ReplyConditions(tuple(self._options.fail_if))
         self._gate.queue = self._execution = execution
+
         spec = replace(self._spec, log_path=output.pipe_path)
         try:
             execution.watch(await self._host.start(spec, thread=self._network.thread))
@@ -129,9 +132,10 @@ class CommandScenario:
         return ". ".join(reasons)
 
     def _describe_withheld(self, output: str) -> str:
+        """List the shell's variables that the command did not get, the likeliest culprits first."""
         evidence = [output, *self._spec.argv]
         for argument in self._spec.argv[1:]:
-            path = Path(self._directory, argument.partition("::")[0])
+            path = Path(self._directory, argument.partition("::")[0])  # As in test.py::test_a.
             if os.path.isfile(path):
                 with suppress(OSError), path.open(errors="replace") as source:
                     evidence.append(source.read(MAX_SOURCE_LENGTH))
@@ -188,8 +192,12 @@ class CommandOutput:
 
     def write(self, data: bytes) -> None:
         self._data += data
-        if (excess := len(self._data) - MAX_LOG_BYTES) > 0:  # Do not cut a secret in two.
-            del self._data[: self._data.find(b"\n", excess) + 1 or excess]
+        excess = len(self._data) - MAX_LOG_BYTES
+        if excess > 0:
+            # Drop whole lines if possible, because half a secret would escape redaction.
+            newline = self._data.find(b"\n", excess)
+            cut = newline + 1 if newline >= 0 else excess
+            del self._data[:cut]
 
     def read_tail(self) -> str:
         self._read()
@@ -256,8 +264,11 @@ class CommandExecution(RequestQueue):
         if self._group:
             self._has_sent = True
             self._set_paused(True, PAUSE_DELAY_S)
-        elif (status := await self._reap()) or not (self._has_sent or self.failure):
-            self.failure = self._describe_failure(status)
+        else:
+            status = await self._reap()
+            ended_without_request = not self._has_sent and not self.failure
+            if status != 0 or ended_without_request:
+                self.failure = self._describe_failure(status)
         return self._group
 
     def before_send(self) -> None:
@@ -301,9 +312,13 @@ class CommandExecution(RequestQueue):
         return status
 
     def _describe_failure(self, status: int) -> str:
-        event = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
-        if not status:
+        if status > 0:
+            event = f"exited with status {status}"
+        elif status < 0:
+            event = f"was killed by signal {-status}"
+        else:
             event = f"sent no HTTP request to the system: have it use {self.expected_address}"
+
         if explanation := self._explain_isolation():
             event += f". {explanation}"
         if tail := self._output.read_tail():
@@ -323,7 +338,7 @@ class CommandExecution(RequestQueue):
         if self._gate.queue is not self:
             return
         try:
-            await self._reap()  # A reset would start its teardown.
+            await self._reap()  # Kill it first, because a reset would start its teardown.
         finally:
             if self._watcher:
                 self._watcher.cancel()

@@ -49,7 +49,8 @@ class CommandNetwork:
         gate = self._gate
         if not self.thread.submit(_enter_private_network).result():
             # The gate cannot take these ports, because parallel runs would reach each other.
-            for port in (published := self._find_published_ports()):
+            published = self._find_published_ports()
+            for port in published:
                 _require_unused(port)
             if fixed := ", ".join(f"localhost:{port}" for port in published):
                 self.limitation = (
@@ -57,6 +58,7 @@ class CommandNetwork:
                     "it must read its addresses from $BASE_URL or $WEAKLINK_<SERVICE>_URL"
                 )
             return {**direct, **await gate.listen_for_programs()}
+
         known = self._find_known_ports()
         chosen = dict[_NamedPort, int]()
         for port, target in known.items():
@@ -65,12 +67,15 @@ class CommandNetwork:
             host, _, number = service.rpartition(":")
             with suppress(OSError):  # A node has this port.
                 await self._listen(int(number), GateUpstream(host, int(number), is_gated=False))
+
         addresses = {}
         for node, address in direct.items():
-            ports = {
-                it: chosen.get((node, it)) or await self._listen(0, gate.find_upstream(node, it))
-                for it in address.ports
-            }
+            ports = {}
+            for name in address.ports:
+                if (node, name) in chosen:
+                    ports[name] = chosen[node, name]
+                else:
+                    ports[name] = await self._listen(0, gate.find_upstream(node, name))
             addresses[node] = replace(address, address=LOOPBACK, ports=ports)
         return addresses
 

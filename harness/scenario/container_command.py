@@ -82,6 +82,7 @@ class ContainerCommandScenario:
         model = self._hosts.model
         if port := model.ports[self._entry].get("client"):
             execution.expected_address = f"{model.identities[self._entry].aliases[0]}:{port}"
+
         self._execution = execution
         self._gate.queue = execution
         process = _CommandContainer(self._hosts.project, output)

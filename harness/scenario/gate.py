@@ -104,9 +104,11 @@ class RequestGate:
         """Bind a loopback port that NAT does not send to a relay with the same port number."""
         routes = self._cluster.network.routes[CLIENTS].values()
         routed = {port for route in routes for port in route.ports.values()}
-        while (sock := socket.create_server((LOOPBACK, 0))).getsockname()[1] in routed:
+        while True:
+            sock = socket.create_server((LOOPBACK, 0))
+            if sock.getsockname()[1] not in routed:
+                return sock
             sock.close()
-        return sock
 
     async def listen(self, sock: socket.socket, upstream: GateUpstream) -> int:
         """Take over a bound socket, and return its port."""
@@ -144,12 +146,14 @@ class RequestGate:
         task.add_done_callback(self._connections.pop)
 
     async def _serve(self, client: GateStream, upstream: GateUpstream, queue: RequestQueue) -> None:
+        """Hold a connection's HTTP requests, and tunnel any other traffic unchanged."""
         try:
             with suppress(OSError, h11.ProtocolError):
                 data = await self._read_opening(client, upstream) if upstream.is_gated else None
                 if data and Http1Decoder.detect(data, b""):
                     self._http_upstreams.add(upstream)
                     data = await self._serve_http(client, upstream, queue, data)
+                # With b"", the connection has ended. With None, nothing has been read yet.
                 if data != b"":
                     await _tunnel(client, upstream, data or b"")
                 client.writer.close()
@@ -184,6 +188,7 @@ class RequestGate:
             exchange = HeldExchange(request, client, upstream)
             queue.add(exchange)
             await exchange.may_send.wait()
+
             with closing(UpstreamCall(request, upstream)) as call:
                 exchange.reply = await call.fetch_reply()
                 exchange.content = call.content
@@ -192,6 +197,7 @@ class RequestGate:
                 if not exchange.reply.status:
                     raise ConnectionResetError
                 await call.relay_response(client, protocol, self._rewrite_url)
+
             if protocol.our_state is not h11.DONE or protocol.their_state is not h11.DONE:
                 return b""
             protocol.start_next_cycle()
@@ -199,18 +205,23 @@ class RequestGate:
     def _rewrite_url(self, url: bytes) -> bytes:
         """Point a URL at the gate if it names a program's real port."""
         match = _URL_AUTHORITY.match(url)
-        authority = match and self._redirects.get((match[2].decode("latin-1"), int(match[3])))
-        if not (match and authority):
+        if not match:
             return url
-        return match[1] + authority.encode() + url[match.end() :]
+        scheme, host, port = match.groups()
+        authority = self._redirects.get((host.decode("latin-1"), int(port)))
+        if not authority:
+            return url
+        return b"".join([scheme, authority.encode(), url[match.end() :]])
 
 
 async def _sends_greeting(upstream: GateUpstream) -> bool:
+    """Return whether a server speaks first, as MySQL and SMTP servers do."""
     with suppress(OSError):
         async with asyncio.timeout(GREETING_TIMEOUT_S):
             server = await upstream.connect()
             with closing(server.writer):
-                return (await server.read())[:5] not in (b"", b"HTTP/")
+                greeting = await server.read()
+                return bool(greeting) and not greeting.startswith(b"HTTP/")
     return False
 
 

@@ -109,18 +109,20 @@ class BufferedRequest:
         self.label = step.label
         self.is_safe = step.kind is StepKind.READ
         self.is_repeatable = step.label in repeated or not IDEMPOTENCY_HEADERS.isdisjoint(named)
-        headers = [it for it in head.headers.raw_items() if it[0].lower() not in _CONSUMED_HEADERS]
+
+        headers = _remove_headers(head.headers.raw_items(), *_CONSUMED_HEADERS)
         if b"transfer-encoding" in named:
-            headers = [it for it in headers if it[0].lower() != b"content-length"]
+            headers = _remove_headers(headers, b"content-length")
             headers.append((b"Content-Length", b"%d" % len(body)))
         if _UNREADABLE_ENCODING.search(named.get(b"accept-encoding", b"")):
-            headers = [pair for pair in headers if pair[0].lower() != b"accept-encoding"]
+            headers = _remove_headers(headers, b"accept-encoding")
             encoding = b"gzip" if b"gzip" in named[b"accept-encoding"] else b"identity"
             headers.append((b"Accept-Encoding", encoding))
         if b"host" not in named:
             headers.append((b"Host", b"localhost"))
         if step.label in repeated:
             headers.append((REPEATABLE_REQUEST_HEADER.encode(), b"true"))
+
         self._method = head.method
         self._target = head.target
         self._headers = headers
@@ -143,6 +145,7 @@ class BufferedRequest:
         for pair in pairs:
             name, _, value = pair.strip().partition("=")
             cookies[name] = unquote(value.strip('"'))
+
         body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
         parsed = ServiceResponse(
             body, is_text, response.status_code, response.headers, cookies=cookies
@@ -150,6 +153,10 @@ class BufferedRequest:
         target = self._head.target.decode(errors="replace")
         member = find_error_member(target, headers.get(b"content-type", b""), self._body)
         return reports_error(parsed, self.declared, member)
+
+
+def _remove_headers(headers: list[tuple[bytes, bytes]], *names: bytes) -> list[tuple[bytes, bytes]]:
+    return [(name, value) for name, value in headers if name.lower() not in names]
 
 
 async def read_request(
@@ -168,7 +175,8 @@ async def read_request(
                     proceed = h11.InformationalResponse(status_code=100, headers=[])
                     await client.write(protocol.send(proceed))
                 async with asyncio.timeout_at(deadline):
-                    raw += (data := await client.read())
+                    data = await client.read()
+                raw += data
                 if not data:
                     return b""
                 protocol.receive_data(data)
@@ -235,6 +243,7 @@ class UpstreamCall:
             await self._buffer_body(has_length=b"content-length" in dict(self._head.headers))
         except (OSError, h11.ProtocolError):
             return ClientReply()
+
         response = _decode_response(self._head, bytes(self._body[:MAX_BUFFER_BYTES]))
         register_http_secrets(response)
         location = response.headers.get("location", "")

@@ -61,7 +61,8 @@ class HeldExchange:
         with closing(UpstreamCall(self.request, self.upstream)) as call:
             reply = await call.fetch_reply()
         if self.reply and self.reply.has_error and call.content == self.content:
-            return self.reply  # The client's code does not see this one, but has judged its equal.
+            # The client's code never sees this response, but it took an equal one for a failure.
+            return self.reply
         return reply
 
 
@@ -133,7 +134,7 @@ class RequestGroup:
     def __init__(self, queue: RequestQueue, members: list[HeldExchange]) -> None:
         self._queue = queue
         self.members = members
-        self.is_safe = all(it.request.is_safe for it in members)
+        self.is_safe = all(member.request.is_safe for member in members)
         self.label = " + ".join(sorted({member.request.label for member in self.list_decisive()}))
 
     @property
@@ -142,10 +143,10 @@ class RequestGroup:
 
     def list_decisive(self) -> list[HeldExchange]:
         """Return the writes if there are any. A missing icon must not make a write look failed."""
-        return [it for it in self.members if self.is_safe or not it.request.is_safe]
+        return [member for member in self.members if self.is_safe or not member.request.is_safe]
 
     def _list_pending(self) -> list[HeldExchange]:
-        return [it for it in self.members if it.reply is None]
+        return [member for member in self.members if member.reply is None]
 
     async def send(self) -> ClientReply:
         queue = self._queue
@@ -153,7 +154,7 @@ class RequestGroup:
         try:
             await queue.wait_until(self._advance)
             await queue.wait_until(lambda: not self._list_pending(), LONG_POLL_TIMEOUT_S)
-            queue.long_polls.update(it.request.label for it in self._list_pending())
+            queue.long_polls.update(member.request.label for member in self._list_pending())
         except asyncio.CancelledError:
             for member in self._list_pending():
                 member.abort()
@@ -167,21 +168,24 @@ class RequestGroup:
         queue = self._queue
         is_awaited = any(member.is_awaited for member in self.list_decisive())
         if is_awaited:  # A write never joins reads, whose label would hide it.
-            self.members += [it for it in queue.waiting if it.request.is_safe or not self.is_safe]
-            queue.waiting = [it for it in queue.waiting if it not in self.members]
+            self.members += [
+                held for held in queue.waiting if held.request.is_safe or not self.is_safe
+            ]
+            queue.waiting = [held for held in queue.waiting if held not in self.members]
         for member in self.members:
             member.may_send.set()
-        pending = [it.request for it in self._list_pending()]
-        if not all(it.is_safe for it in pending):
+
+        pending = [member.request for member in self._list_pending()]
+        if not all(request.is_safe for request in pending):
             return False
         if queue.has_ended:
             return True
         delays_others = len(pending) < len(self.members) or (is_awaited and bool(queue.waiting))
-        return delays_others or all(it.label in queue.long_polls for it in pending)
+        return delays_others or all(request.label in queue.long_polls for request in pending)
 
     async def retry(self) -> ClientReply:
         members = self.list_decisive()
-        failed = [it for it in members if it.has_failed] or members
+        failed = [member for member in members if member.has_failed] or members
         return find_worst_reply([await member.resend() for member in failed])
 
     def release(self) -> None:
@@ -193,7 +197,9 @@ class RequestGroup:
 
 
 def find_worst_reply(replies: Iterable[ClientReply]) -> ClientReply:
-    """Return the reply that stands for a group of requests."""
+    """Return the reply that represents a group: a missing one, or else the highest status."""
     return max(
-        replies, key=lambda it: (not it.status, it.status, it.has_error), default=_LONG_POLL_REPLY
+        replies,
+        key=lambda reply: (not reply.status, reply.status, reply.has_error),
+        default=_LONG_POLL_REPLY,
     )

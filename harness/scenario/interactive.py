@@ -115,6 +115,7 @@ def _request_listeners(
         terminal.connect(path)
         terminal.sendall(msgspec.json.encode(ports) + b"\n")
         _, descriptors, _, _ = socket.recv_fds(terminal, 1, len(ports))
+
     if not descriptors:
         terminal.close()
         raise InfrastructureError(

@@ -1,6 +1,6 @@
 """Find the messages that leave the system through a broker, and present them as effects.
 
-A message that a service consumes is judged by what its consumer does. Any other message is itself
+A message that a service consumes is checked by what its consumer does. Any other message is itself
 an effect. Brokers deliver at least once, so publishing a message again is correct, and a trace has
 no payloads that would tell a copy from a new message. The effect is therefore only that a channel,
 stream, routing key or subject received something.

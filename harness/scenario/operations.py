@@ -116,7 +116,8 @@ class WorkloadExecution(RequestQueue):
         self._recorder = recorder
         self.failure = ""
         self._group: RequestGroup | None = None
-        self._may_continue = self._is_paused = False
+        self._may_continue = False
+        self._is_paused = False
         self._task = asyncio.create_task(self._run(script))
         self._task.add_done_callback(lambda _: self.notify())
 
@@ -165,7 +166,9 @@ class WorkloadExecution(RequestQueue):
         if self.failure:
             return
         for name in script.required:
-            self.failure = self.failure or await self._perform(name)
+            self.failure = await self._perform(name)
+            if self.failure:
+                break
         for name in script.reads:
             await self._perform(name)
 
@@ -177,9 +180,12 @@ class WorkloadExecution(RequestQueue):
 
     async def _perform(self, name: str) -> str:
         """Perform an operation if it is eligible, and return why it did not succeed, or ""."""
-        template = next((it for it in self._sampler.list_eligible() if it.name == name), None)
+        template = next(
+            (eligible for eligible in self._sampler.list_eligible() if eligible.name == name), None
+        )
         if template is None:
             return f"the operation {name} needs a value that no earlier operation captured"
+
         await self._pause()
         self._rng.seed(name)
         earlier_group = self._group
@@ -192,6 +198,7 @@ class WorkloadExecution(RequestQueue):
             completion = complete_from_exception(op, error, ())
         if self._task.cancelling():  # It can also swallow a cancellation.
             raise asyncio.CancelledError
+
         self._recorder.complete(completion)
         if completion.type == OK:
             self._sampler.record_ok(name, completion.value)

@@ -91,6 +91,7 @@ class ScriptProber:
             request = await self.advance(run)
             if request is None:
                 return RequestObservation(self._target, ClientReply())
+
             watch = await self._watcher.start_watch()
             reply = await await_reply(request.send(), self._periods.effect_timeout)
             if profile is None:
@@ -103,6 +104,7 @@ class ScriptProber:
                     return bool(unfinished), limit if unfinished else profile.latency
 
                 await watch.wait(rule, limit)
+
             observed = watch.summarize(self._target, request, reply)
             await self.advance(run)
             return observed
@@ -111,6 +113,7 @@ class ScriptProber:
         """Repeat a workload's script until it works, and add the result to a case."""
         if profile.probe is None:
             return case
+
         watcher = self._watcher
         start = watcher.now()
         failed: list[RequestObservation] = []
@@ -120,17 +123,20 @@ class ScriptProber:
             elapsed = watcher.now() - start
             limit = max(self._periods.effect_timeout - elapsed, 3 * watcher.facts.window)
             seen = await self.observe_another(profile, limit)
-            if is_like(seen.reply, profile.reply) and not find_probe_deviations(
-                profile.probe, seen
-            ):
+            has_usual_reply = is_like(seen.reply, profile.reply)
+            if has_usual_reply and not find_probe_deviations(profile.probe, seen):
                 successes += 1
                 continue
-            failed[_MAX_RECORDED_PROBES - 1 :] = [seen]
+
+            if len(failed) == _MAX_RECORDED_PROBES:  # Keep the first ones and the latest.
+                failed.pop()
+            failed.append(seen)
             successes = 0
             required = max(required, _SUCCESSES_AFTER_FAILURE)
             if elapsed >= self._periods.recovery and len(failed) >= _MIN_PROBES:
                 break
             await back_off(elapsed)
+
         return replace(
             case,
             failed_probes=tuple(failed),

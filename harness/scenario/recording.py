@@ -92,13 +92,15 @@ class ScenarioRecorder:
         await watcher.start_watch()
         initial = await self._watch_idle(self._periods.window)
         watcher.facts = replace(watcher.facts, idle_steps=tuple(initial.steps))
+
         has_first_checkpoint = await self._save_checkpoint(FIRST_CHECKPOINT)
-        if self._spec.is_interactive and not has_first_checkpoint:  # Do not let them click in vain.
+        if self._spec.is_interactive and not has_first_checkpoint:  # Fail before the user clicks.
             failure = (
                 "the system could not be saved, which --interactive requires: "
                 f"{self._checkpoint_problem}. Give a command after `--` instead"
             )
             return ScenarioRecording(failures=dict.fromkeys(watcher.client.scripts, failure))
+
         uncompared = await monitor.take_checkpoint()
         for script in watcher.client.scripts:
             await self._record_script(script)
@@ -182,7 +184,7 @@ class ScenarioRecorder:
                     return
             await asyncio.sleep(self._periods.window / SECOND)
         finally:
-            if not sampler.cancel():
+            if not sampler.cancel():  # It has already ended, so raise its exception.
                 sampler.result()
         await self._sample()
 
@@ -192,14 +194,17 @@ class ScenarioRecorder:
         return any(text.lower() in request.label.lower() for text in self._spec.named_reads)
 
     async def _record_request(self, request: HeldRequest, namer: RequestNamer) -> None:
+        """Save a checkpoint, send a request, and note what changes before and after its reply."""
         now = self._watcher.now
         if self._written_at:
             pause = COMMAND_PAUSE if self._is_command else self._periods.window
             await asyncio.sleep(max(0, self._written_at + pause - now()) / SECOND)
+
         checkpoint = f"request-{len(self._entries) + 1}"
         is_saved = self._spec.start is StartMode.REPLAY and await self._save_checkpoint(checkpoint)
         await self._sample()
         name = namer.identify(_mask_keys(request.label, self._new_keys))
+
         during = self._period = _Period()
         if not request.is_safe:
             self._written_at = 0
@@ -212,11 +217,13 @@ class ScenarioRecorder:
         if not request.is_safe:
             self._written_at = now()
         self._period = _Period()
+
         if not (is_saved and self._save_request(request, checkpoint)):
             checkpoint = ""
         self._entries.append(_Entry(name, reply, checkpoint, during, self._period))
 
     async def _pass_read(self, request: HeldRequest) -> None:
+        """Send a read that gets no faults, and note whether it makes its receiver write."""
         if self._spec.is_interactive:  # A person's pauses say nothing about the delay of a job.
             self._written_at = self._watcher.now()
         self._take_steps()

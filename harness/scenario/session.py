@@ -69,6 +69,7 @@ async def _run_session(
     if spec.checkpoint:  # A system that was slow to start will also be slow at its first jobs.
         start_up = min(time.monotonic_ns() - planned_at, periods.settle)
         spec = replace(spec, facts=replace(spec.facts, window=max(spec.facts.window, start_up)))
+
     async with AsyncExitStack() as cleanup:
         cluster = environment.cluster
         rules = IgnoreRules(plan.observe.ignore)
@@ -76,6 +77,7 @@ async def _run_session(
         inventory = find_stores(cluster, plan.observe.redis, rules)
         observer = StoreObserver(inventory, rules, spec.facts.started_s if spec.checkpoint else 0)
         cleanup.push_async_callback(observer.close)
+
         client: ScenarioClient
         if spec.request and spec.start is StartMode.REPLAY:
             client = SavedScenario(cluster, spec)
@@ -85,11 +87,13 @@ async def _run_session(
         watcher = ClusterWatcher(environment, observer, client, spec.facts)
         if not spec.applies_checks:
             watcher.poller = None
+
         if spec.request:
             runner = CaseRunner(watcher, spec, periods, record, is_command=plan.has_command)
             record(encode_scenario_record(await runner.run()))
             await watcher.conclude_properties()
             return
+
         monitor = UncomparedDataMonitor(cluster.hosts, inventory, rules)
         recorder = ScenarioRecorder(watcher, spec, periods, is_command=plan.has_command)
         try:

@@ -49,7 +49,10 @@ class ArmedStepFault:
     async def end(self) -> list[ActionResult]:
         """Heal the fault, or stop waiting for its step. Return the results of all its actions."""
         self._is_ending.set()
-        await (self._task or self._heal())
+        if self._task:
+            await self._task
+        else:
+            await self._heal()
         return self._results
 
     async def wait_until_healed(self) -> None:
@@ -81,6 +84,8 @@ class ArmedStepFault:
     async def _perform(self, f: str, actions: Sequence[Action], details: dict[str, str]) -> None:
         op = Op(-1, -1, NEMESIS, INFO, f, {"package": "step", **details})
         self._record(op)
-        results = [result for action in actions for result in await self._apply([action])]
+        results = []
+        for action in actions:
+            results += await self._apply([action])
         self._results += results
         self._record(self._nemesis.complete_op(op, actions, results))

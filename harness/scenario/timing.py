@@ -45,9 +45,10 @@ def choose_periods(
 ) -> WatchPeriods:
     """Return the defaults of a driver, replaced by the limits that a plan declares."""
     default = _SIMULATED if is_simulated else _LIVE
-    declared = [it.within for it in properties if it.sets_within]
-    declared += [] if plan.recovery_time is None else [plan.recovery_time]
-    settle = max((it.settle for it in properties if it.sets_settle), default=default.settle)
+    declared = [prop.within for prop in properties if prop.sets_within]
+    if plan.recovery_time is not None:
+        declared.append(plan.recovery_time)
+    settle = max((prop.settle for prop in properties if prop.sets_settle), default=default.settle)
     return WatchPeriods(
         default.window,
         settle if plan.settle is None else plan.settle,

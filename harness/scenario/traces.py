@@ -45,7 +45,7 @@ class RequestTrace:
 
     def list_caused(self) -> list[StepEvent]:
         """Return the steps that an idle system does not perform."""
-        return [it for it in self.events if get_step_key(it) not in self._idle]
+        return [event for event in self.events if get_step_key(event) not in self._idle]
 
 
 def generalize_labels(first: str, second: str) -> str | None:
@@ -72,6 +72,7 @@ class RequestNamer:
     def identify(self, label: str) -> RequestId:
         """Return the ID of the next request."""
         if label not in self._known:
-            label = next((it for it in self._known if generalize_labels(it, label) == it), label)
+            matching = (known for known in self._known if generalize_labels(known, label) == known)
+            label = next(matching, label)
         self._counts[label] += 1
         return RequestId(self._script, label, self._counts[label])

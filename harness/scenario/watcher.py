@@ -153,7 +153,7 @@ class ClusterWatcher:
         try:
             yield
         finally:
-            if task and not task.cancel():
+            if task and not task.cancel():  # It has already ended, so raise its exception.
                 task.result()
 
     async def take_snapshot(self) -> Any:
@@ -213,7 +213,11 @@ class EffectWatch:
         self._first_wait: Nanos | None = None
 
     async def wait(self, rule: WatchRule, limit: Nanos, minimum: Nanos = 0) -> None:
-        """Poll until `rule` is satisfied and `minimum` has passed, but at most for `limit`."""
+        """Poll the effects until the state that `rule` derives from them is stable.
+
+        The rule also returns how long that state must stay the same. The wait lasts at least
+        `minimum`, and at most `limit`.
+        """
         watcher = self._watcher
         start = self._watcher.now()
         self._first_wait = self._first_wait or start
@@ -224,12 +228,14 @@ class EffectWatch:
             changes = watcher.observer.compare(self._before, after)
             messages = count_messages(self.trace.events, set(watcher.facts.outgoing))
             self.effects = merge_changes([*changes, *messages])
+
             state, period = rule(self.effects)
             if state != self._state:
                 self._state = state
                 self.changed_at = now
                 counts = watcher.observer.count_commits(self._before, after)
                 self.commits = CommitSample(counts, watcher.now() - self.started)
+
             end = min(max(self.changed_at + period, start + minimum), start + limit)
             if now >= end:
                 return

@@ -52,26 +52,39 @@ def find_stores(
         is_program = isinstance(adapter, ProgramSystem) and not adapter.is_database
         if is_ignored("*"):  # The pattern is `service.*`.
             continue
+
         if not url or url.startswith("http"):
             inventory.http_services.append(name)
         if isinstance(adapter, StubSystem):
             inventory.readers[name] = StubReader(name, cluster.stubs.calls, is_ignored)
         elif not is_program or (url and not url.startswith("http")):
-            for store, node in _name_stores(cluster, name, nodes).items():
-                if not rules.is_ignored(store, "*"):
-                    url = _get_direct_url(cluster, node)
-                    is_ignored = partial(rules.is_ignored, store)
-                    inventory.services[store] = name
-                    _add_server(inventory, store, url, is_ignored)
-                    if _is_private_server(cluster, node, url):
-                        inventory.private_servers.add(store)
-                    if url.startswith("redis://") and not redis_patterns:
-                        inventory.unnamed_redis[url] = name
+            _add_servers(inventory, cluster, name, nodes, rules)
         else:
             inventory.programs[name] = nodes
+
     for name, source in _list_sqlite_sources(cluster, inventory.programs, inventory):
         inventory.readers[name] = SqliteReader(source, partial(rules.is_ignored, name))
     return inventory
+
+
+def _add_servers(
+    inventory: StoreInventory,
+    cluster: ExternalCluster,
+    service: str,
+    nodes: Sequence[NodeId],
+    rules: IgnoreRules,
+) -> None:
+    """Add the database servers of one service to the inventory."""
+    for store, node in _name_stores(cluster, service, nodes).items():
+        if rules.is_ignored(store, "*"):
+            continue
+        url = _get_direct_url(cluster, node)
+        inventory.services[store] = service
+        _add_reader(inventory, store, url, partial(rules.is_ignored, store))
+        if _is_private_server(cluster, node, url):
+            inventory.private_servers.add(store)
+        if url.startswith("redis://") and not inventory.redis_patterns:
+            inventory.unnamed_redis[url] = service
 
 
 def _name_stores(
@@ -79,7 +92,9 @@ def _name_stores(
 ) -> dict[str, NodeId]:
     """Return the nodes to read. Only those of a built-in database are known to be replicas."""
     is_builtin = not isinstance(cluster.system.service_of(nodes[0]), ProgramSystem)
-    return {service: nodes[0]} if is_builtin or len(nodes) == 1 else {it: it for it in nodes}
+    if is_builtin or len(nodes) == 1:
+        return {service: nodes[0]}
+    return {node: node for node in nodes}
 
 
 def _is_private_server(cluster: ExternalCluster, node: NodeId, url: str) -> bool:
@@ -112,17 +127,20 @@ async def inspect_containers(
     durable = []
     missed = []
     for name, nodes in cluster.system.services.items():
-        if all([await _is_durable_redis(_get_direct_url(cluster, it)) for it in nodes]):
+        if all([await _is_durable_redis(_get_direct_url(cluster, node)) for node in nodes]):
             durable.append(name)
         if name in stores.programs:
-            for node in (it for it in nodes if it in cluster.view().up):
+            for node in nodes:
+                if node not in cluster.view().up:
+                    continue
                 reasons = await describe_hidden_databases(cluster.hosts, node, survey_time_s)
                 missed += [(name, reason) for reason in reasons]
+
     unnamed = (
-        it
-        for it in durable
-        if {it, *cluster.system.services[it]}.isdisjoint(stores.observed)
-        and not rules.is_ignored(it, "*")
+        name
+        for name in durable
+        if {name, *cluster.system.services[name]}.isdisjoint(stores.observed)
+        and not rules.is_ignored(name, "*")
     )
     return replace(
         stores,
@@ -142,7 +160,7 @@ async def _is_durable_redis(url: str) -> bool:
         await reader.close()
 
 
-def _add_server(inventory: StoreInventory, name: str, url: str, is_ignored: TableFilter) -> None:
+def _add_reader(inventory: StoreInventory, name: str, url: str, is_ignored: TableFilter) -> None:
     scheme, _, rest = url.partition("://")
     scheme = scheme.partition("+")[0]  # SQLAlchemy appends the name of a driver.
     if scheme == "redis" and not inventory.redis_patterns:

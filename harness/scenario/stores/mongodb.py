@@ -67,9 +67,11 @@ class MongoReader:
             )
         try:
             for _ in range(_READ_ATTEMPTS):
-                if (versions := await self._read_versions()) == self._versions:
+                versions = await self._read_versions()
+                if versions == self._versions:
                     break
-                self._tables, self._versions = await self._read_tables(versions), versions
+                self._tables = await self._read_tables(versions)
+                self._versions = versions
         except OperationFailure as error:
             if error.code in _ACCESS_ERRORS:
                 raise StoreAccessError("the user in its `url` is not an administrator") from error
@@ -77,6 +79,7 @@ class MongoReader:
         return self._tables
 
     async def _read_versions(self) -> Mapping[str, object]:
+        """Return a value for each collection that changes whenever its documents may have."""
         status = await self._client.admin.command(_SMALL_STATUS)
         usage = (await self._client.admin.command("top"))["totals"]
         # `top` attributes neither a commit nor an expiry to a collection.
@@ -91,9 +94,8 @@ class MongoReader:
 
     async def _list_collections(self) -> AsyncIterator[tuple[str, object]]:
         """Yield each namespace with its UUID, which reveals a replacement by a rename."""
-        for database in sorted(
-            set(await self._client.list_database_names()) - set(_SYSTEM_DATABASES)
-        ):
+        databases = set(await self._client.list_database_names())
+        for database in sorted(databases - set(_SYSTEM_DATABASES)):
             async for entry in await self._client[database].list_collections():
                 if entry["type"] != "view" and not entry["name"].startswith("system."):
                     yield f"{database}.{entry['name']}", entry["info"].get("uuid")
@@ -102,10 +104,12 @@ class MongoReader:
         tables = {}
         for namespace, version in versions.items():
             table = TableId(namespace.removeprefix(self._prefix))
-            tables[table] = previous = self._tables.get(table, EMPTY_TABLE)
+            previous = self._tables.get(table, EMPTY_TABLE)
             if self._versions is None or self._versions.get(namespace) != version:
                 database, _, name = namespace.partition(".")
                 tables[table] = await _read_collection(self._client[database][name], previous)
+            else:
+                tables[table] = previous
         return tables
 
     async def close(self) -> None:
@@ -121,7 +125,9 @@ def _count_writes(usage: Any) -> int:
 
 
 async def _read_collection(collection: Any, previous: TableContents) -> TableContents:
-    if previous.rows is None or (rows := await _fetch_documents(collection)) is None:
+    was_too_large = previous.rows is None
+    rows = None if was_too_large else await _fetch_documents(collection)
+    if rows is None:
         return TableContents(await collection.count_documents({}), None)
     return TableContents(len(rows), count_rows(rows, previous), _decode, ("_id",))
 
@@ -145,7 +151,7 @@ def _decode(data: bytes) -> RowFields:
 def _simplify(value: Any) -> Any:
     match value:
         case dict():
-            return {name: _simplify(it) for name, it in value.items()}
+            return {name: _simplify(member) for name, member in value.items()}
         case list():
             return list(map(_simplify, value))
         case bson.Decimal128():

@@ -72,9 +72,10 @@ class _Definition(Struct, frozen=True):
     key_columns: tuple[str, ...]
 
     def make_checksum_query(self, index: int) -> str:
-        values = [f"cast({_quote(it)} as binary)" for it in self.columns]
-        checksums = ", ".join(f"ifnull(crc32({it}), '')" for it in values)
-        size = " + ".join(f"ifnull(length({it}), 0)" for it in values)
+        """Return a query for `index`, and the table's row count, size in bytes and checksum."""
+        values = [f"cast({_quote(column)} as binary)" for column in self.columns]
+        checksums = ", ".join(f"ifnull(crc32({value}), '')" for value in values)
+        size = " + ".join(f"ifnull(length({value}), 0)" for value in values)
         return (
             f"select {index}, count(*), sum(size), sum(cast(conv(hash, 16, 10) as unsigned)) from ("
             f"select {size} as size, left(sha2(concat_ws(',', {checksums}), 256), 15) as hash "
@@ -133,7 +134,8 @@ class MySqlReader:
         try:
             self._session = await MySqlSession.connect(self._url.geturl(), NodeAddress("", "", {}))
         except SqlStatementError as error:
-            if isinstance(cause := error.__cause__, MySQLError) and cause.args[0] in _LOGIN_ERRORS:
+            cause = error.__cause__
+            if isinstance(cause, MySQLError) and cause.args[0] in _LOGIN_ERRORS:
                 raise StoreAccessError(cause.args[1]) from error
             raise
         for statement in _SESSION_SETTINGS:
@@ -144,15 +146,17 @@ class MySqlReader:
         return self._session
 
     async def _list_tables(self, session: MySqlSession) -> dict[TableId, _Definition]:
-        tables, definitions = await session.execute(_LIST_TABLES), {}
+        tables = await session.execute(_LIST_TABLES)
         roles = defaultdict[tuple[str, str], dict[str, str]](dict)
         for database, table, column, role in await session.execute(_LIST_COLUMNS):
             roles[database, table][column] = role
+
+        definitions = {}
         for database, table in tables:
             name = table if database == unquote(self._url.path[1:]) else f"{database}.{table}"
             if (columns := roles[database, table]) and not self._is_ignored(name):
-                primary = tuple(it for it in columns if columns[it] == "PRI")
-                unique = tuple(it for it in columns if columns[it] == "UNI")
+                primary = tuple(column for column in columns if columns[column] == "PRI")
+                unique = tuple(column for column in columns if columns[column] == "UNI")
                 source = f"{_quote(database)}.{_quote(table)}"
                 definitions[TableId(name)] = _Definition(
                     source, tuple(columns), primary or unique[:1]
@@ -160,7 +164,10 @@ class MySqlReader:
         return definitions
 
     async def _read_tables(self, session: MySqlSession) -> StoreTables:
-        queries = (it.make_checksum_query(n) for n, it in enumerate(self._definitions.values()))
+        queries = (
+            definition.make_checksum_query(index)
+            for index, definition in enumerate(self._definitions.values())
+        )
         summaries = sorted(await session.execute(" union all ".join(queries)))
         return {
             table: await self._read_table(session, table, summary[1:])
@@ -172,7 +179,7 @@ class MySqlReader:
     ) -> TableContents:
         definition = self._definitions[table]
         previous = self._tables.get(table, EMPTY_TABLE)
-        (count, size, _) = summary
+        count, size, _checksum = summary
         version = (definition, summary)
         if not count:
             return EMPTY_TABLE
@@ -189,7 +196,8 @@ class MySqlReader:
     async def close(self) -> None:
         if self._session:
             self._session.close()
-        self._session = self._version = None
+        self._session = None
+        self._version = None
 
 
 async def _may_read_any_database(session: MySqlSession) -> bool:
@@ -197,7 +205,8 @@ async def _may_read_any_database(session: MySqlSession) -> bool:
     try:
         await session.execute("select 1 from no_such_database.t")
     except SqlStatementError as error:
-        code = cause.args[0] if isinstance(cause := error.__cause__, MySQLError) else None
+        cause = error.__cause__
+        code = cause.args[0] if isinstance(cause, MySQLError) else None
         if code in _PRIVILEGE_ERRORS:
             return False
         if code not in _UNKNOWN_NAME_ERRORS:
@@ -207,7 +216,9 @@ async def _may_read_any_database(session: MySqlSession) -> bool:
 
 async def _read_counters(session: MySqlSession, scope: str) -> Counter[str]:
     rows = await session.execute(_SHOW_COUNTERS.format(scope))
-    return Counter({name: int(n) for name, n in rows if scope == "global" or name[:4] == "Com_"})
+    return Counter(
+        {name: int(count) for name, count in rows if scope == "global" or name.startswith("Com_")}
+    )
 
 
 def _quote(name: str) -> str:

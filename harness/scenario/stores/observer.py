@@ -68,27 +68,31 @@ class StoreObserver:
             if name not in self._refusals
             and (self._latest.get(name) or not isinstance(reader, SqliteReader))
         )
+
         failed = [*self._inventory.failed.items(), *self._refusals.items()]
         for name, reader in readers.items():
             problems = sorted(reader.problems)
             failed += [(name, f"a part of {name} cannot be read: {text}") for text in problems]
+
         services = self._inventory.services
-        embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
+        embedded = (name for name, reader in readers.items() if isinstance(reader, SqliteReader))
         return StoreCoverage(
             observed,
             tuple(self._list_omissions()),
             tuple((services.get(name, name), redact(reason)) for name, reason in failed),
             tuple(embedded),
             tuple(sorted(self._oversized)),
-            opaque=tuple(it for it in self._inventory.http_services if it not in observed),
+            opaque=tuple(name for name in self._inventory.http_services if name not in observed),
             programs=tuple(self._inventory.programs),
         )
 
     def _list_omissions(self) -> Iterator[str]:
         yield from self._inventory.omitted
-        servers = [it for it in self._inventory.readers.values() if isinstance(it, RedisReader)]
+        servers = [
+            reader for reader in self._inventory.readers.values() if isinstance(reader, RedisReader)
+        ]
         for pattern in self._inventory.redis_patterns:
-            if all(pattern in it.unmatched for it in servers):
+            if all(pattern in server.unmatched for server in servers):
                 yield f"{pattern} in `observe.redis` matches no key"
         yield from self._rules.list_notes()
 
@@ -98,7 +102,11 @@ class StoreObserver:
                 if name not in self._refusals:
                     await self._read_store(name, reader)
             readers = self._inventory.readers.items()
-            counters = {name: it.counters for name, it in readers if isinstance(it, SqliteReader)}
+            counters = {
+                name: reader.counters
+                for name, reader in readers
+                if isinstance(reader, SqliteReader)
+            }
             return StoreSnapshot(time.time(), dict(self._latest), counters)
 
     async def _read_store(self, name: str, reader: StoreReader) -> None:
@@ -111,7 +119,9 @@ class StoreObserver:
                 except Exception:  # The connection may date from before a restart.
                     self._latest[name] = await _read_or_close(reader)
             tables = self._latest[name].items()
-            self._oversized |= {f"{name}.{table.name}" for table, it in tables if it.rows is None}
+            self._oversized |= {
+                f"{name}.{table.name}" for table, contents in tables if contents.rows is None
+            }
             # After a restart, every table is fetched again.
             self._timeouts_s.setdefault(name, READ_TIMEOUT_S + 2 * (time.monotonic() - start))
         except TimeoutError:
@@ -162,8 +172,8 @@ class StoreObserver:
         totals = {}
         for store, counters in after.counters.items():
             counts = [
-                it.count_since(before.counters[store].get(path, CommitCounter()))
-                for path, it in counters.items()
+                counter.count_since(before.counters[store].get(path, CommitCounter()))
+                for path, counter in counters.items()
             ]
             if None not in counts:
                 totals[store] = sum(filter(None, counts))

@@ -92,7 +92,8 @@ class PostgresReader:
         main = await self._connect("")
         version = await main.fetchval("select txid_current_snapshot()::text")
         if version != self._version:
-            databases, tables = await self._list_databases(main), dict[TableId, TableContents]()
+            databases = await self._list_databases(main)
+            tables: dict[TableId, TableContents] = {}
             self._initial_databases = self._initial_databases or databases
             for database in databases:
                 tables |= await self._read_database(database)
@@ -122,7 +123,9 @@ class PostgresReader:
             except asyncpg.InvalidAuthorizationSpecificationError as error:
                 raise StoreAccessError(str(error)) from error
             except asyncpg.InvalidCatalogNameError as error:
-                raise error if database else StoreAccessError(str(error)) from None
+                if database:  # It has been dropped since it was listed.
+                    raise error from None
+                raise StoreAccessError(str(error)) from None
         return self._connections[database]
 
     async def _list_databases(self, connection: Any) -> list[str]:
@@ -146,7 +149,10 @@ class PostgresReader:
                 entries[TableId(name, database)] = entry
             else:
                 self.problems.add(f"the user in its `url` may not read all of {name}")
-        checksums = await _fetch_checksums(connection, [it["source"] for it in entries.values()])
+
+        checksums = await _fetch_checksums(
+            connection, [entry["source"] for entry in entries.values()]
+        )
         tables = {
             table: await self._read_table(connection, table, entry, *checksum)
             for (table, entry), checksum in zip(entries.items(), checksums, strict=True)
@@ -162,26 +168,30 @@ class PostgresReader:
         if count > MAX_TABLE_ROWS:
             count = await connection.fetchval(f"select count(*) from {entry['source']}")
             return TableContents(count, None)
+
         previous = self._tables.get(table, EMPTY_TABLE)
         version = entry["definition"], count, checksum
         if self._version and previous.version == version:  # A crash can reuse transaction IDs.
             return previous
         if previous.rows is None:
             return TableContents(count, None)
-        rows = [it[0] for it in await connection.fetch(_FETCH_ROWS.format(source=entry["source"]))]
-        if None in rows:
+
+        records = await connection.fetch(_FETCH_ROWS.format(source=entry["source"]))
+        rows = [data for (data,) in records]
+        if None in rows:  # The table exceeds MAX_TABLE_BYTES.
             return TableContents(count, None)
-        keys = tuple(it[0] for it in await connection.fetch(_LIST_KEY_COLUMNS, entry["oid"]))
+        keys = tuple(name for (name,) in await connection.fetch(_LIST_KEY_COLUMNS, entry["oid"]))
         return TableContents(count, count_rows(rows, previous), json.loads, keys, version)
 
     async def close(self) -> None:
         self._version = ""
         while self._connections:
-            self._connections.popitem()[1].terminate()
+            _, connection = self._connections.popitem()
+            connection.terminate()
 
 
 async def _fetch_checksums(connection: Any, sources: Sequence[str]) -> list[tuple[int, int]]:
-    queries = [_CHECKSUM.format(index=index, source=it) for index, it in enumerate(sources)]
+    queries = [_CHECKSUM.format(index=index, source=source) for index, source in enumerate(sources)]
     rows = []
     for start in range(0, len(queries), _TABLES_PER_QUERY):
         rows += await connection.fetch("union all".join(queries[start : start + _TABLES_PER_QUERY]))

@@ -83,10 +83,10 @@ class RedisReader:
     def __init__(self, url: str, patterns: Sequence[str], is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
         parts = urlsplit(url)
-        self._login = [unquote(it) for it in (parts.username, parts.password) if it]
+        self._login = [unquote(part) for part in (parts.username, parts.password) if part]
         node = NodeAddress("", parts.hostname or "", {"client": parts.port or 6379})
         self._client = RedisTemplateClient(RedisClientFactory({}), node)
-        self._patterns = [it for it in patterns if not is_ignored(it)]
+        self._patterns = [pattern for pattern in patterns if not is_ignored(pattern)]
         self.unmatched = set(self._patterns)
         self._version: list[str] = []
         self._tables: StoreTables = {}
@@ -117,7 +117,7 @@ class RedisReader:
             reply = await self._execute("CONFIG", "GET", "append*")
         except (OSError, StoreAccessError):
             return False
-        settings = dict(zip(reply[::2], reply[1::2], strict=True))
+        settings = dict(_pair(reply))
         return (settings.get("appendonly"), settings.get("appendfsync")) == ("yes", "always")
 
     async def _execute(self, *command: object) -> Any:
@@ -155,9 +155,9 @@ def _list_databases(info: str) -> str:
 def _list_rows(key: str, kind: str, data: Any) -> Iterator[tuple[tuple[str, str], ...]]:
     name = ("name", key)
     if kind in ("list", "set"):
-        yield from ((name, ("member", it)) for it in data)
+        yield from ((name, ("member", member)) for member in data)
     elif kind in ("hash", "zset"):
-        yield from ((name, ("member", member), ("value", it)) for member, it in _pair(data))
+        yield from ((name, ("member", member), ("value", value)) for member, value in _pair(data))
     elif kind == "stream":
         for entry, fields in data:
             yield name, ("member", entry), ("value", json.dumps(dict(_pair(fields))))
@@ -172,10 +172,13 @@ def _pair(items: Sequence[str]) -> Iterator[tuple[str, str]]:
 def _decode(row: Sequence[tuple[str, str]]) -> RowFields:
     """Return a row's columns, with names that mark the credentials in keys like `session:ID`."""
     texts = dict(row)
-    secret = {"value"} if is_secret_field(texts.get("member", "")) else set()
-    if any(map(is_secret_field, re.split(r"[\W_]", texts["name"]) + texts["name"].split(":"))):
-        secret = set(texts)
-    return {
-        "secret_" * (column in secret) + column: json.loads(it) if _NUMBER.fullmatch(it) else it
-        for column, it in row
-    }
+    key_parts = re.split(r"[\W_]", texts["name"]) + texts["name"].split(":")
+    has_secret_key = any(map(is_secret_field, key_parts))
+    has_secret_member = is_secret_field(texts.get("member", ""))
+
+    fields = {}
+    for column, text in row:
+        is_secret = has_secret_key or (has_secret_member and column == "value")
+        name = f"secret_{column}" if is_secret else column
+        fields[name] = json.loads(text) if _NUMBER.fullmatch(text) else text
+    return fields

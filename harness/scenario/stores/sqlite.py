@@ -51,7 +51,10 @@ class CommitCounter(NamedTuple):
     checksum: int | None = None
 
     def count_since(self, earlier: CommitCounter) -> int | None:
-        """Return None if the WAL was replaced, or the file changed without a counted commit."""
+        """Return the number of commits since an earlier reading, or None if it is unknown.
+
+        It is unknown if the WAL was replaced, or if the file changed without a counted commit.
+        """
         if self.version == earlier.version:
             return 0
         is_first_wal = bool(self.salt) and not earlier.salt and self.checksum == earlier.checksum
@@ -65,14 +68,16 @@ def _read_commit_counter(path: str, version: str) -> CommitCounter:
         mode, changes = _FILE_HEADER.unpack(file.read(_FILE_HEADER.size).ljust(_FILE_HEADER.size))
     if mode != _WAL_VERSION:
         return CommitCounter(version, b"", changes)
+
     checksum = zlib.crc32(Path(path).read_bytes())
     wal = Path(f"{path}-wal").read_bytes()
     if len(wal) < _WAL_HEADER.size:
         return CommitCounter(version, checksum=checksum)
+
     page_size, salt = _WAL_HEADER.unpack_from(wal)
     frame_size = _FRAME_HEADER.size + page_size
     offsets = range(_WAL_HEADER.size, len(wal) - frame_size + 1, frame_size)
-    frames = (_FRAME_HEADER.unpack_from(wal, it) for it in offsets)
+    frames = (_FRAME_HEADER.unpack_from(wal, offset) for offset in offsets)
     commits = [size for size, frame_salt in frames if size > 0 and frame_salt == salt]
     return CommitCounter(version, salt, len(commits), checksum)
 
@@ -128,7 +133,9 @@ class SqliteReader:
         if versions != self._versions:
             changed = [path for path in versions if versions[path] != self._versions.get(path)]
             kept = versions.keys() - changed
-            tables = {table: it for table, it in self._tables.items() if table.source in kept}
+            tables = {
+                table: contents for table, contents in self._tables.items() if table.source in kept
+            }
             counters = {path: self.counters[path] for path in kept}
             for path in changed:
                 async with self._source.copy(path) as copy:
@@ -154,7 +161,8 @@ class SqliteReader:
 
     def _read_tables(self, connection: sqlite3.Connection, path: str) -> StoreTables:
         # Shadow tables hold the internals of virtual tables, such as a full-text index.
-        shadows = {it[1] for it in connection.execute("pragma table_list") if it[2] == "shadow"}
+        table_list = connection.execute("pragma table_list")
+        shadows = {name for _schema, name, kind, *_ in table_list if kind == "shadow"}
         tables = {}
         for (name,) in connection.execute(_LIST_TABLES).fetchall():
             if name in shadows or self._is_ignored(name):
@@ -179,10 +187,13 @@ def _read_table(
         return EMPTY_TABLE
     if count > MAX_TABLE_ROWS:
         return TableContents(count, None)
-    columns = [it[0] for it in connection.execute(f"select * from {source} limit 0").description]
-    sizes = ", ".join(f"total(length({quote_identifier(it)}))" for it in columns)
+
+    description = connection.execute(f"select * from {source} limit 0").description
+    columns = [column for column, *_ in description]
+    sizes = ", ".join(f"total(length({quote_identifier(column)}))" for column in columns)
     if sum(connection.execute(f"select {sizes} from {source}").fetchone()) > MAX_TABLE_BYTES:
         return TableContents(count, None)
+
     rows = count_rows(connection.execute(f"select * from {source}").fetchall(), previous)
     if previous.version == columns and dict(rows) == previous.rows:
         return previous
@@ -190,10 +201,15 @@ def _read_table(
 
 
 def _find_key(connection: sqlite3.Connection, table: str) -> tuple[str, ...]:
+    """Return the columns of the primary key, or else those of a unique index, or else ()."""
+
     def list_names(query: str, argument: str) -> tuple[str, ...]:
         return tuple(name for (name,) in connection.execute(query, [argument]))
 
     candidates = [list_names("select name from pragma_table_info(?) where pk order by pk", table)]
-    for index in sorted(list_names(_LIST_UNIQUE_INDEXES, table)):
-        candidates += [list_names("select name from pragma_index_info(?)", index)]
-    return next((it for it in candidates if it and all(it)), ())  # An expression has no name.
+    indexes = sorted(list_names(_LIST_UNIQUE_INDEXES, table))
+    candidates += [list_names("select name from pragma_index_info(?)", index) for index in indexes]
+    for columns in candidates:
+        if columns and all(columns):  # An indexed expression has no name.
+            return columns
+    return ()

@@ -45,27 +45,37 @@ class StubReader:
 
     def drop_repeats(self, before: StoreTables, after: StoreTables) -> StoreTables:
         """Return `after` without the idempotent calls that repeat another one since `before`."""
-        start = max((max(it.rows or [-1]) for it in before.values()), default=-1) + 1
+        last_known = max(_list_call_indexes(before), default=-1)
         by_path = defaultdict[str, list[int]](list)
-        for index in sorted(it for table in after.values() for it in table.rows or ()):
-            if index >= start and self._calls[index].method in _IDEMPOTENT:
+        for index in _list_call_indexes(after):
+            if index > last_known and self._calls[index].method in _IDEMPOTENT:
                 by_path[self._calls[index].path].append(index)
-        repeats = {it for indexes in by_path.values() for it in self._find_repeats(indexes)}
+        repeats: set[int] = set()
+        for indexes in by_path.values():
+            repeats |= self._find_repeats(indexes)
+
         tables = dict(after)
         for table, contents in after.items():
             if not repeats.isdisjoint(contents.rows or ()):
-                rows = {it: 1 for it in contents.rows or () if it not in repeats}
+                rows = {index: 1 for index in contents.rows or () if index not in repeats}
                 tables[table] = replace(contents, count=len(rows), rows=rows)
         return tables
 
     def _find_repeats(self, indexes: Sequence[int]) -> set[int]:
-        """Return the repeated calls to one path, except a last one that undoes a newer call."""
-        firsts: dict[str, int] = {}
-        for index in indexes:
-            call = self._calls[index]
-            first = firsts.setdefault(repr((call.method, call.query, call.text)), index)
-        repeats = set(indexes) - set(firsts.values())
-        return repeats if first == max(firsts.values()) else repeats - {indexes[-1]}
+        """Return the calls to one path that repeat an earlier call.
+
+        In the sequence A, B, A, the last call undoes B, so it does not count as a repeat.
+        """
+        calls = [self._calls[index] for index in indexes]
+        contents = [repr((call.method, call.query, call.text)) for call in calls]
+        first_indexes: dict[str, int] = {}
+        for index, content in zip(indexes, contents, strict=True):
+            first_indexes.setdefault(content, index)
+
+        repeats = set(indexes) - set(first_indexes.values())
+        if first_indexes[contents[-1]] != max(first_indexes.values()):
+            repeats.discard(indexes[-1])
+        return repeats
 
     def _decode(self, index: int) -> RowFields:
         call = self._calls[index]
@@ -79,3 +89,7 @@ class StubReader:
 
     async def close(self) -> None:
         """Do nothing, because there is no connection."""
+
+
+def _list_call_indexes(tables: StoreTables) -> list[int]:
+    return sorted(index for contents in tables.values() for index in contents.rows or ())

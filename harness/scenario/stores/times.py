@@ -56,11 +56,11 @@ class TimeFrame(Struct, frozen=True):
             with suppress(ValueError):
                 parsed = datetime.fromisoformat(re.sub(r" (?=[+-])", "", match[1]))
                 seconds = parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp()
-                return StoredTime(seconds, not match[2], not parsed.tzinfo)
+                return StoredTime(seconds, is_date=not match[2], is_naive=not parsed.tzinfo)
         if isinstance(value, str) and re.fullmatch(r"\d{10,19}(\.\d+)?", value):
             value = float(value)
         if isinstance(value, int | float):
-            for scale in (1, 1e3, 1e6, 1e9):
+            for scale in (1, 1e3, 1e6, 1e9):  # Seconds to nanoseconds since the epoch.
                 if (self.start - _DAY) * scale <= value <= (self.after + _HORIZON_S) * scale:
                     return StoredTime(value / scale)
         return None
@@ -69,10 +69,15 @@ class TimeFrame(Struct, frozen=True):
         """Return the placeholder for a time, or None if it is so old that it must be a constant."""
         if self._is_current(time, 0 if time.is_date else _MARGIN_S):
             return CURRENT_TIME
-        offset = time.seconds - (self.before - self.before % _DAY * time.is_date)
+
+        origin = self.before
+        if time.is_date:
+            origin -= self.before % _DAY  # Midnight.
+        offset = time.seconds - origin
         if offset <= 0:
             return PAST_TIME if offset > -_HORIZON_S else None
-        if 1 < (days := round(offset / _DAY)) < _DAYS_IN_YEAR:
+        days = round(offset / _DAY)
+        if 1 < days < _DAYS_IN_YEAR:
             return f"<in about {days}d>"
         nearest = min(_OFFSETS, key=lambda name: abs(math.log(offset / _OFFSETS[name])))
         return f"<in about {nearest}>"
@@ -84,23 +89,30 @@ class TimeFrame(Struct, frozen=True):
         was not derived from the old one.
         """
         shift = round(new.seconds - old.seconds, 3)
-        if not shift % _SHIFT_UNIT_S and not self._is_current(new, _CLOCK_TICK_S):
+        if shift % _SHIFT_UNIT_S == 0 and not self._is_current(new, _CLOCK_TICK_S):
             return _equalize_months(old, new) or int(shift)
         is_refresh = 0 <= shift <= self.after - self.start + _MARGIN_S and self.describe(new)
         is_current = self.describe(old) == self.describe(new) == CURRENT_TIME
         return 0 if is_refresh or is_current else None
 
     def _is_current(self, time: StoredTime, margin_s: float) -> bool:
-        earliest = self.start - margin_s - _DAY * time.is_date
-        offsets = (0, self.utc_offset_s * time.is_naive)
-        return any(earliest < time.seconds - it <= self.after + margin_s for it in offsets)
+        """Return whether a time lies within the run. A naive time may be UTC or local time."""
+        earliest = self.start - margin_s
+        if time.is_date:
+            earliest -= _DAY
+        readings = [time.seconds]
+        if time.is_naive:
+            readings.append(time.seconds - self.utc_offset_s)
+        return any(earliest < seconds <= self.after + margin_s for seconds in readings)
 
 
 def _equalize_months(old: StoredTime, new: StoredTime) -> int:
     """Return a shift by whole months as if each had 30 days and a year 365, or else 0."""
     with suppress(ValueError, OverflowError):
-        first, second = (datetime.fromtimestamp(it.seconds, UTC) for it in (old, new))
+        first = datetime.fromtimestamp(old.seconds, UTC)
+        second = datetime.fromtimestamp(new.seconds, UTC)
         if (first.day, first.time()) == (second.day, second.time()):
             months = (second.year - first.year) * 12 + second.month - first.month
-            return (months * 30 + int(months / 12) * 5) * _DAY
+            years = int(months / 12)  # Rounds toward zero, since the shift may be negative.
+            return (years * _DAYS_IN_YEAR + (months - 12 * years) * 30) * _DAY
     return 0

@@ -106,6 +106,7 @@ class ValueFormatter(Struct, frozen=True):
         return f"#{_digest(text)[:4]}" if is_secret else _shorten(text)
 
     def _mask(self, column: str, value: Any, depth: int) -> Any:
+        """Replace the times, secrets and binary data in a value, down to `depth` nested levels."""
         if (time := self.times.parse(value)) and (placeholder := self.times.describe(time)):
             return placeholder
         if value is None or value == "" or isinstance(value, float):
@@ -124,8 +125,8 @@ class ValueFormatter(Struct, frozen=True):
 
     def _mask_members(self, value: list[Any] | Mapping[str, Any], depth: int) -> Any:
         if isinstance(value, list):
-            return [self._mask("", _decode(it), depth) for it in value]
-        return {self._clean(it): self._mask(it, _decode(value[it]), depth) for it in value}
+            return [self._mask("", _decode(element), depth) for element in value]
+        return {self._clean(name): self._mask(name, _decode(value[name]), depth) for name in value}
 
     def _mask_time(self, match: re.Match[str]) -> str:
         time = self.times.parse(match[0])

@@ -75,10 +75,11 @@ async def describe_hidden_databases(hosts: HostGroup, node: NodeId, age_s: float
     except InfrastructureError as error:
         return [f"the files of {node} could not be searched for SQLite databases: {error}"]
     servers = [
-        f"{node} also runs {it}, which is compared and gets faults only as a separate service"
-        for it in programs
-        if is_database_program(it)
+        f"{node} also runs {program}, which is compared and gets faults only as a separate service"
+        for program in programs
+        if is_database_program(program)
     ]
     return servers + [
-        f"{node} writes the SQLite file {it}, which can be read only in a volume" for it in paths
+        f"{node} writes the SQLite file {path}, which can be read only in a volume"
+        for path in paths
     ]
