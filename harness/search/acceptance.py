@@ -37,16 +37,16 @@ class AcceptedDeviation(Options):
     values: tuple[str, ...] = ()  # If there are none, any are covered.
 
     @classmethod
-    def from_deviation(cls, it: Deviation) -> AcceptedDeviation:
-        """Return the least that covers a deviation."""
+    def from_deviation(cls, deviation: Deviation) -> AcceptedDeviation:
+        """Return the narrowest entry that covers a deviation."""
         return cls(
-            kind=it.kind,
-            change=it.key.kind,
-            service=it.key.store,
-            table=it.key.table,
-            column=it.column,
-            size=max(1, it.size),
-            values=it.values,
+            kind=deviation.kind,
+            change=deviation.key.kind,
+            service=deviation.key.store,
+            table=deviation.key.table,
+            column=deviation.column,
+            size=max(1, deviation.size),
+            values=deviation.values,
         )
 
     def covers(self, deviation: Deviation) -> bool:
@@ -76,21 +76,22 @@ class AcceptedDifference(Options):
     reason: Reason
     deviations: tuple[AcceptedDeviation, ...] = ()
 
-    def applies_to(self, it: Difference) -> bool:
+    def applies_to(self, difference: Difference) -> bool:
         """Return whether a difference has this outcome, and one of these deviations of any size."""
-        if (it.request, it.outcome) != (self.request, self.outcome):
+        if (difference.request, difference.outcome) != (self.request, self.outcome):
             return False
-        if not it.deviations:  # A probe that fails is worse than one that only lacks a row.
+        if not difference.deviations:  # A probe that fails is worse than one that only lacks a row.
             return not self.deviations
         return any(
-            own.covers(replace(d, size=1, values=()))
+            own.covers(replace(deviation, size=1, values=()))
             for own in self.deviations
-            for d in it.deviations
+            for deviation in difference.deviations
         )
 
     def __str__(self) -> str:
-        tables = join_truncated(dict.fromkeys(it.table for it in self.deviations))
-        return f"{self.request}: {self.outcome}" + f" ({tables})" * bool(tables)
+        tables = join_truncated(dict.fromkeys(deviation.table for deviation in self.deviations))
+        text = f"{self.request}: {self.outcome}"
+        return f"{text} ({tables})" if tables else text
 
 
 class KnownFailure(Options):
@@ -103,9 +104,13 @@ class KnownFailure(Options):
     thorough: bool = True
     reason: Reason
 
-    def applies_to(self, it: SweepFinding) -> bool:
+    def applies_to(self, finding: SweepFinding) -> bool:
         """Return whether a finding is this failure."""
-        return (it.request, it.check, it.code) == (self.request, self.check, self.code)
+        return (finding.request, finding.check, finding.code) == (
+            self.request,
+            self.check,
+            self.code,
+        )
 
     def __str__(self) -> str:
         return f'{self.request or "under load"}: "{self.check}" fails with {self.code}'
@@ -172,8 +177,8 @@ class AcceptedFindings(Options):
         """Return a copy that has these entries instead."""
         return replace(
             self,
-            differences=tuple(it for it in entries if isinstance(it, AcceptedDifference)),
-            failures=tuple(it for it in entries if isinstance(it, KnownFailure)),
+            differences=tuple(entry for entry in entries if isinstance(entry, AcceptedDifference)),
+            failures=tuple(entry for entry in entries if isinstance(entry, KnownFailure)),
         )
 
     def match_labels(self, labels: Collection[str]) -> AcceptedFindings:
@@ -191,29 +196,46 @@ class AcceptedFindings(Options):
 
     def covers(self, difference: Difference) -> bool:
         """Return whether the entries together accept all of a difference."""
-        is_listed = any(it.applies_to(difference) for it in self.differences)
+        is_listed = any(entry.applies_to(difference) for entry in self.differences)
         return is_listed and not self._list_new_deviations(difference)
 
     def _list_new_deviations(self, difference: Difference) -> list[Deviation]:
-        listed = [d for it in self.differences if it.applies_to(difference) for d in it.deviations]
-        return [d for d in difference.deviations if not any(it.covers(d) for it in listed)]
+        listed: list[AcceptedDeviation] = []
+        for entry in self.differences:
+            if entry.applies_to(difference):
+                listed += entry.deviations
+        return [
+            deviation
+            for deviation in difference.deviations
+            if not any(accepted.covers(deviation) for accepted in listed)
+        ]
+
+    def _list_new_differences(self, finding: SweepFinding) -> list[Difference]:
+        if finding.check:  # A failed check is accepted by its code alone.
+            return []
+        return [difference for difference in finding.differences if not self.covers(difference)]
 
     def _find_entries(self, finding: SweepFinding) -> list[AcceptedEntry]:
         if finding.check:
-            return [it for it in self.failures if it.applies_to(finding)]
-        return [it for it in self.differences if any(map(it.applies_to, finding.differences))]
+            return [entry for entry in self.failures if entry.applies_to(finding)]
+        return [
+            entry for entry in self.differences if any(map(entry.applies_to, finding.differences))
+        ]
 
     def mark(self, finding: SweepFinding) -> SweepFinding:
         """Return a finding with the reason why it is accepted, or with what exceeds its entries."""
         entries = self._find_entries(finding)
-        new = [] if finding.check else [it for it in finding.differences if not self.covers(it)]
-        excess = (str(d) for it in new for d in self._list_new_deviations(it))
-        reason = "; ".join(dict.fromkeys(it.reason for it in entries))
-        return replace(
-            finding,
-            accepted_reason=reason if entries and not new else None,
-            excess=tuple(dict.fromkeys(excess)) if entries else (),
-        )
+        if not entries:
+            return replace(finding, accepted_reason=None, excess=())
+
+        if new_differences := self._list_new_differences(finding):
+            excess: list[str] = []
+            for difference in new_differences:
+                excess += map(str, self._list_new_deviations(difference))
+            return replace(finding, accepted_reason=None, excess=tuple(dict.fromkeys(excess)))
+
+        reason = "; ".join(dict.fromkeys(entry.reason for entry in entries))
+        return replace(finding, accepted_reason=reason, excess=())
 
     def draft_entries(
         self,
@@ -226,31 +248,33 @@ class AcceptedFindings(Options):
         """Return the entries to add so that all `findings` are accepted."""
         failures = dict.fromkeys(
             KnownFailure(
-                request=it.request,
-                check=it.check,
-                code=it.code,
+                request=finding.request,
+                check=finding.check,
+                code=finding.code,
                 depth=depth,
                 thorough=is_thorough,
                 reason=reason,
             )
-            for it in findings
-            if it.check and not self._find_entries(it)
+            for finding in findings
+            if finding.check and not self._find_entries(finding)
         )
+
+        # A difference without deviations needs a separate entry; see `applies_to`.
         groups: dict[tuple[AcceptedDifference, bool], list[Deviation]] = {}
-        for it in (d for finding in findings if not finding.check for d in finding.differences):
-            if not self.covers(it):
+        for finding in findings:
+            for difference in self._list_new_differences(finding):
                 entry = AcceptedDifference(
-                    request=it.request,
-                    outcome=it.outcome,
-                    in_probe=it.is_in_probe,
+                    request=difference.request,
+                    outcome=difference.outcome,
+                    in_probe=difference.is_in_probe,
                     depth=depth,
                     thorough=is_thorough,
                     reason=reason,
                 )
-                new = self._list_new_deviations(it)
+                new = self._list_new_deviations(difference)
                 groups.setdefault((entry, bool(new)), []).extend(new)
         differences = (
-            replace(it, deviations=_keep_largest(new)) for (it, _), new in groups.items()
+            replace(entry, deviations=_keep_largest(new)) for (entry, _), new in groups.items()
         )
         return [*failures, *differences]
 
@@ -258,16 +282,20 @@ class AcceptedFindings(Options):
         self, findings: Sequence[SweepFinding], scope: SweepScope
     ) -> AcceptedFindings:
         """Return the entries that did not occur, although the sweep would have found them."""
-        used = {entry for it in findings for entry in self._find_entries(it)}
-        unused = (it for it in self.entries if it not in used)
+        used = {entry for finding in findings for entry in self._find_entries(finding)}
+        unused = (entry for entry in self.entries if entry not in used)
         return AcceptedFindings().with_entries(list(filter(scope.includes, unused)))
 
 
 def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, ...]:
-    ordered = sorted(deviations, key=lambda it: (it.key, it.kind, it.column, it.size))
+    """Merge the deviations of each column and kind, keeping the largest size and all values."""
+    ordered = sorted(
+        deviations,
+        key=lambda deviation: (deviation.key, deviation.kind, deviation.column, deviation.size),
+    )
     largest: dict[object, Deviation] = {}
-    for it in ordered:
-        place = it.key, it.kind, it.column
-        values = {*it.values, *largest.get(place, it).values}
-        largest[place] = replace(it, values=tuple(sorted(values)))
+    for deviation in ordered:
+        place = deviation.key, deviation.kind, deviation.column
+        values = {*deviation.values, *largest.get(place, deviation).values}
+        largest[place] = replace(deviation, values=tuple(sorted(values)))
     return tuple(map(AcceptedDeviation.from_deviation, largest.values()))

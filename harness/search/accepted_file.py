@@ -45,11 +45,16 @@ def load_accepted(path: Path) -> AcceptedFindings:
             return AcceptedFindings()
         raise
     # Deleting the last entry of a list leaves its key without a value.
-    data: object = {key: [] if it is None else it for key, it in tree.to_builtins().items()}
+    data: object = {
+        key: [] if value is None else value for key, value in tree.to_builtins().items()
+    }
     try:
         accepted = convert_options(AcceptedFindings, data)
     except OptionErrors as errors:
-        issues += [tree.locate_issue(it.path, it.message, it.code) for it in errors.errors]
+        issues += [
+            tree.locate_issue(problem.path, problem.message, problem.code)
+            for problem in errors.errors
+        ]
     if issues:
         raise PlanError(sort_issues(issues))
     return accepted

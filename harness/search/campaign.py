@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.errors import InfrastructureError, UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
@@ -82,6 +82,7 @@ SHRINK_TIME_FRACTION = 0.25  # The fraction of a campaign's time for all shrinki
 # A saved example is retried with several seeds, because code changes can shift its timing.
 SEEDS_PER_EXAMPLE = 5
 PROGRESS_INTERVAL_S = 5.0  # How often the statistics are saved and reported.
+SHRINK_GRACE_S = 600  # The time that a worker gets to confirm and plot a shrunk plan.
 
 
 class CampaignOptions(Struct, frozen=True):
@@ -105,7 +106,9 @@ class CampaignOptions(Struct, frozen=True):
         A campaign without time only repeats one run, so it requires none.
         """
         turns = islice(self.executor.select_shard(range(sys.maxsize)), plan_count)
-        return {turn % plan_count for turn in turns} if self.max_time else set()
+        if not self.max_time:
+            return set()
+        return {turn % plan_count for turn in turns}
 
     def choose_first_seed(self) -> int:
         """Return the seed of the overrides, or a random seed if they have none."""
@@ -176,6 +179,7 @@ class Campaign(Generic[R]):
         self._start = self._last_progress = time.monotonic()
         self._deadline = self._start + options.max_time / SECOND
         self._started_at = datetime.now().astimezone()
+
         self._in_flight: dict[str, RunTask] = {}  # Keyed by reproduction command.
         self._deferred: dict[Path | None, tuple[RunTask, RunResult]] = {}  # Keyed by plan file.
         self._outcomes: list[RunResult] = []
@@ -186,6 +190,7 @@ class Campaign(Generic[R]):
         self._failed_plan_files: set[Path] = set()
         for plan in source.plans:  # Report an invalid file before the first run.
             self._load_accepted_failures(plan.path)
+
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
@@ -218,6 +223,7 @@ class Campaign(Generic[R]):
             for signature, stats in self._stats.failures.items():
                 stats.accepted_reason = reasons.get(signature, stats.accepted_reason)
             self._save_failures()
+
             try:
                 events.append(SearchFinished(self._source.finish(self._build_result())))
                 if not is_closed:
@@ -248,10 +254,12 @@ class Campaign(Generic[R]):
     def _execute_tasks(
         self, tasks: Iterator[RunTask | ShrinkTask], jobs: int
     ) -> Iterator[SearchEvent]:
+        """Execute tasks in `jobs` workers, until there are no more or the source stops."""
         scheduled: deque[RunTask | ShrinkTask] = deque()
         supply = PollingIterator(lambda: scheduled.popleft() if scheduled else next(tasks, None))
         execute = partial(_execute_task, self._results_dir, self._source.retention)
         results = self._options.executor.poll_unordered(execute, supply, jobs, _task_timeout)
+
         with closing(results):
             for completion in results:
                 yield from self._source.poll_events()
@@ -260,18 +268,7 @@ class Campaign(Generic[R]):
                         break
                     continue
                 _, task, result = completion
-                if isinstance(task, RunTask):
-                    assert result is not None and not isinstance(result, ShrinkResult)
-                    if not isinstance(result, RunResult):
-                        result = self._load_saved_outcome(task) or result
-                    yield from self._record_run(
-                        task, as_run_result(result, task.plan, task.command)
-                    )
-                    yield from self._report_progress()
-                else:
-                    self._shrink_seconds[task.signature] = time.monotonic() - task.start
-                    if isinstance(result, ShrinkResult):
-                        self._record_shrink(task.signature, result)
+                yield from self._record_completion(task, result)
                 if self._source.is_stopped:
                     break
                 # Choose the free worker's task here. Once the executor has asked for it, no event
@@ -280,10 +277,29 @@ class Campaign(Generic[R]):
                     scheduled.append(next_task)
                 while self._unreported_shrinks:
                     yield self._unreported_shrinks.popleft()
+
+        # Canceled runs leave no files.
         while self._source.is_stopped and self._in_flight:
             _, canceled = self._in_flight.popitem()
             if (saved := self._load_saved_outcome(canceled)) and saved.directory:
                 delete_run_directory(saved.directory)
+
+    def _record_completion(
+        self,
+        task: RunTask | ShrinkTask,
+        result: RunResult | ShrinkResult | InfrastructureError | None,
+    ) -> Iterator[SearchEvent]:
+        if isinstance(task, ShrinkTask):
+            self._shrink_seconds[task.signature] = time.monotonic() - task.start
+            if isinstance(result, ShrinkResult):
+                self._record_shrink(task.signature, result)
+            return
+
+        assert result is not None and not isinstance(result, ShrinkResult)
+        if not isinstance(result, RunResult):  # The worker died, possibly after saving the result.
+            result = self._load_saved_outcome(task) or result
+        yield from self._record_run(task, as_run_result(result, task.plan, task.command))
+        yield from self._report_progress()
 
     def _schedule_opening_runs(self, runs: Iterator[PlannedRun]) -> Iterator[RunTask]:
         """Yield the runs that precede all shrinking.
@@ -305,25 +321,31 @@ class Campaign(Generic[R]):
                 else:
                     unaccepted_examples.append(example)
         yield from self._schedule_retries(unaccepted_examples)
+
         halfway = (time.monotonic() + self._deadline) / 2
-        for i in range(max(len(source.plans), source.min_runs)):
-            if (i >= source.min_runs and time.monotonic() >= halfway) or not (
-                run := next(runs, None)
-            ):
+        for started in range(max(len(source.plans), source.min_runs)):
+            if started >= source.min_runs and time.monotonic() >= halfway:
+                break
+            run = next(runs, None)
+            if run is None:
                 break
             yield self._make_run_task(run, source.overrides)
         yield from self._schedule_retries(accepted_examples)
 
     def _schedule_retries(self, examples: Sequence[SavedExample]) -> Iterator[RunTask]:
+        """Yield runs of each saved example with several seeds, until its failure has recurred."""
         overrides = PlanOverrides(results_dir=self._results_dir)
         halfway = (time.monotonic() + self._deadline) / 2
-        for i, (example, offset) in enumerate(product(examples, range(SEEDS_PER_EXAMPLE))):
-            if i and time.monotonic() > halfway:
-                if (count := math.ceil(i / SEEDS_PER_EXAMPLE)) < len(examples):
+        for attempt, (example, seed_offset) in enumerate(
+            product(examples, range(SEEDS_PER_EXAMPLE))
+        ):
+            if attempt > 0 and time.monotonic() > halfway:
+                count = math.ceil(attempt / SEEDS_PER_EXAMPLE)
+                if count < len(examples):
                     log_warning(f"only {count} of {len(examples)} saved plans were retried in time")
                 return
             if example.signature not in self._list_known_signatures(example.base_file):
-                plan = replace(example.plan, seed=example.plan.seed + offset)
+                plan = replace(example.plan, seed=example.plan.seed + seed_offset)
                 run = PlannedRun(plan, example.is_minimal, base_file=example.base_file)
                 task = self._make_run_task(run, overrides)
                 yield replace(task, retried_signature=example.signature)
@@ -405,18 +427,20 @@ class Campaign(Generic[R]):
             events = list(assessment.events)
         else:
             events = self._count_run(task, outcome, assessment)
-        for path, counts in assessment.decisions.items():
+        for path, is_counted in assessment.decisions.items():
             task, outcome = self._deferred.pop(path)
-            events += self._count_run(task, outcome, RunAssessment(outcome if counts else None))
+            events += self._count_run(task, outcome, RunAssessment(outcome if is_counted else None))
         return events
 
     def _count_run(
         self, task: RunTask, outcome: RunResult, assessment: RunAssessment
     ) -> list[SearchEvent]:
+        """Record a run as a pass, a known failure or a new one, unless the source discards it."""
         if assessment.result is None:
             if outcome.directory and outcome.directory.exists():
                 delete_run_directory(outcome.directory)
             return list(assessment.events)
+
         outcome = assessment.result
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return []
@@ -427,6 +451,7 @@ class Campaign(Generic[R]):
         self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
         if task.retried_signature:
             self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)
+
         is_failure = (
             outcome.signature in self._failures
             or outcome.exit_code not in self._source.retention.passing_exit_codes
@@ -435,6 +460,7 @@ class Campaign(Generic[R]):
         run_dir = self._register_run_dir(outcome.directory)
         self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
         self._record_unaccepted(task, outcome)
+
         if outcome.accepted_reason:
             self._accepted_runs.setdefault(outcome.signature, []).append(outcome)
         elif outcome.signature in self._failures:
@@ -601,6 +627,6 @@ def _execute_task(
 
 def _task_timeout(task: RunTask | ShrinkTask) -> float:
     """Return the seconds after which the worker that executes `task` is killed."""
-    return (
-        run_timeout(task.plan) if isinstance(task, RunTask) else 600 + 2 * task.time_limit / SECOND
-    )
+    if isinstance(task, RunTask):
+        return run_timeout(task.plan)
+    return SHRINK_GRACE_S + 2 * task.time_limit / SECOND

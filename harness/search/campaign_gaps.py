@@ -115,18 +115,23 @@ class CampaignEvidence:
             self._count_faults(subject, base, run)
         if base.thresholds.min_ok_ops == 0 or "stats" not in run.results:
             return
-        for f, counts in run.results["stats"].data.get("by_f", {}).items():
-            self._outcomes.setdefault((subject, f), (base, Counter()))[1].update(counts)
+        for operation, counts in run.results["stats"].data.get("by_f", {}).items():
+            _, totals = self._outcomes.setdefault((subject, operation), (base, Counter()))
+            totals.update(counts)
 
     def _count_faults(self, subject: str, base: Plan, run: RunResult) -> None:
-        has_load = any(it.attempted_during_faults for it in run.evidence.operations.values())
+        has_load = any(
+            operation.attempted_during_faults for operation in run.evidence.operations.values()
+        )
         for package, counts in run.results["faults-applied"].data.items():
             kind = package.partition(" ")[0]
             # A run that ended before the fault was due is an attempt too.
             self._attempted[subject, kind] += max(1, counts["scheduled"])
-            self._applied[subject, kind] += counts["installed"] if has_load else 0
-        for fault in base.nemesis if base.thresholds.all_faults_applied else ():
-            self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
+            if has_load:
+                self._applied[subject, kind] += counts["installed"]
+        if base.thresholds.all_faults_applied:
+            for fault in base.nemesis:
+                self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
         if run.exit_code != EXIT_FAILED:  # A failure may end a run before its first fault.
             self._needs_faults.setdefault(subject, base)
 
@@ -140,6 +145,7 @@ class CampaignEvidence:
                     GapCode.FAULTS_NOT_TESTED,
                     f"no run of {subject} applied a fault under load",
                 )
+
         for (subject, kind), base in self._required_kinds.items():
             attempts = self._attempted[subject, kind]
             if subject in faulted and attempts >= MIN_ATTEMPTS and not self._applied[subject, kind]:
@@ -147,9 +153,16 @@ class CampaignEvidence:
                     f"none of {attempts:,} `{kind}` faults of {subject} was applied under load"
                 )
                 yield from _make_gap(base, GapCode.FAULTS_NOT_TESTED, message)
-        for (subject, f), (base, counts) in self._outcomes.items():
-            if not counts[OK] and counts.total() >= MIN_ATTEMPTS and not _is_optional(base, f):
-                message = f"none of {counts.total():,} `{f}` operations of {subject} succeeded"
+
+        for (subject, operation), (base, counts) in self._outcomes.items():
+            if (
+                not counts[OK]
+                and counts.total() >= MIN_ATTEMPTS
+                and not _is_optional(base, operation)
+            ):
+                message = (
+                    f"none of {counts.total():,} `{operation}` operations of {subject} succeeded"
+                )
                 yield from _make_gap(base, GapCode.OPERATION_NOT_TESTED, message)
 
 
@@ -160,6 +173,6 @@ def _make_gap(base: Plan, code: GapCode, message: str) -> Sequence[Gap]:
     return mark_accepted([Gap(code, message, f"{remedy}.")], base.accept_gaps)
 
 
-def _is_optional(base: Plan, f: str) -> bool:
-    declared = list_declared_operations(build_plan(base), [f]).get(f)
+def _is_optional(base: Plan, operation: str) -> bool:
+    declared = list_declared_operations(build_plan(base), [operation]).get(operation)
     return declared is None or declared.min_ok_ops == 0

@@ -101,9 +101,12 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
     """
     system = effective_system(plan)
     same_system = [other for other in plans if effective_system(other).name == system.name]
+    if not any(_guarantee_key(plan) == _guarantee_key(other) for other in same_system):
+        return False
+
     options = [effective_system(other).options for other in same_system]
     names = {*system.options, *(name for other in options for name in other)}
-    return any(_guarantee_key(plan) == _guarantee_key(other) for other in same_system) and all(
+    return all(
         any(other.get(name) == system.options.get(name) for other in options) for name in names
     )
 
@@ -114,8 +117,8 @@ def _guarantee_key(plan: Plan) -> tuple[Any, ...]:
     It leaves out the system's options, and the settings that `fuzz` randomizes.
     """
     fixed_options = {
-        name: v
-        for name, v in plan.workload.options.items()
+        name: value
+        for name, value in plan.workload.options.items()
         if name not in FUZZABLE_WORKLOAD_OPTIONS
     }
     nodes = 0 if can_resize_cluster(plan) else plan.nodes
@@ -159,15 +162,14 @@ def _updated_record(
     record = FailureRecord(
         first.started, last.started, new_count, effective_system(failed_runs.plan).name
     )
+    examples = []
     if previous:
         record.first = previous.first or record.first
         record.count = previous.count + new_count
         record.link = previous.link
-    examples = (
-        [example for example in previous.examples if (results_dir / example.plan).is_file()]
-        if previous
-        else []
-    )
+        examples = [
+            example for example in previous.examples if (results_dir / example.plan).is_file()
+        ]
     record.examples = _updated_examples(failed_runs, examples, results_dir, is_resolved=is_resolved)
     return record
 
@@ -185,32 +187,25 @@ def _updated_examples(
     """
     first = failed_runs.runs[0]
     # Use the shrunk plan only if it reproduced the failure in a new process.
-    shrink_result = (
-        failed_runs.shrink_result
-        if failed_runs.shrink_result and failed_runs.shrink_result.reproductions
-        else None
-    )
+    shrink_result = failed_runs.shrink_result
+    if shrink_result and not shrink_result.reproductions:
+        shrink_result = None
     retried = next(
         (example for example in examples if results_dir / example.plan == failed_runs.plan.path),
         None,
     )
+
     if shrink_result:
         path = shrink_result.plan.path
-    elif (
-        retried
-        or first.exit_code == EXIT_UNKNOWN
-        or (not is_resolved and _has_applicable_example(failed_runs, examples, results_dir))
-    ):
+    elif retried or first.exit_code == EXIT_UNKNOWN:
         return examples  # An unknown run only missed a threshold of its plan.
-    else:  # An interrupted shrink may have left a smaller plan.
-        paths = (
-            (first.directory / SHRUNK_PLAN_FILE, first.directory / PLAN_FILE)
-            if first.directory
-            else ()
-        )
-        path = next((path for path in paths if path.is_file()), None)
+    elif not is_resolved and _has_applicable_example(failed_runs, examples, results_dir):
+        return examples
+    else:
+        path = _find_smallest_plan(first.directory) if first.directory else None
     if path is None:
         return examples
+
     relative_path = os.path.relpath(path.resolve(), results_dir.resolve())
     new_example = FailureExample(
         relative_path,
@@ -222,11 +217,17 @@ def _updated_examples(
         for other in examples
         if other is not retried and (results_dir / other.plan).parent != path.parent
     ]
-    return (
-        [new_example, *others][:MAX_EXAMPLES]
-        if shrink_result
-        else [*others[: MAX_EXAMPLES - 1], new_example]
-    )
+    if shrink_result:  # A shrunk plan is retried first.
+        return [new_example, *others][:MAX_EXAMPLES]
+    return [*others[: MAX_EXAMPLES - 1], new_example]
+
+
+def _find_smallest_plan(run_dir: Path) -> Path | None:
+    """Return the plan file of a run, or the smaller one that an interrupted shrink has left."""
+    for name in (SHRUNK_PLAN_FILE, PLAN_FILE):
+        if (run_dir / name).is_file():
+            return run_dir / name
+    return None
 
 
 def _has_applicable_example(

@@ -86,7 +86,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
     def _select_required_plans(self) -> set[int]:
         """Return the indexes of this shard's plans in the first round that has all of them."""
         size = len(self.plans)
-        start = self._first_seed + -self._first_seed % (size * FULL_ROUND_PERIOD)
+        seeds_until_full_round = -self._first_seed % (size * FULL_ROUND_PERIOD)
+        start = self._first_seed + seeds_until_full_round
         seeds = self._executor.select_shard(range(self._first_seed, start + size))
         return {choose_base_index(self.plans, seed) for seed in seeds if seed >= start}
 
@@ -152,15 +153,16 @@ def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
         plan_counts.update(set(excluded.values()))
         for kind, reason in excluded.items():
             kinds_by_reason.setdefault(reason, {})[kind] = None
+
     for reason, kinds in kinds_by_reason.items():
         scope = "" if plan_counts[reason] == len(plans) else " for some plans"
         names = join_with_conjunction(list(kinds), "or")
         yield SearchNotice(f"no {names} faults are generated{scope}: {reason}")
+
     if any(plan.max_outage is not None for plan in plans):
         yield SearchNotice("`max_outage` is not checked, because random faults may stop all nodes")
-    if setting_names := dict.fromkeys(
-        name for plan in plans for name in list_fuzzable_settings(plan)
-    ):
+    setting_names = dict.fromkeys(name for plan in plans for name in list_fuzzable_settings(plan))
+    if setting_names:
         yield SearchNotice(
             "these settings are randomized, unless the plan's `overrides` key sets them: "
             f"{', '.join(setting_names)}"
@@ -183,6 +185,7 @@ def _record_application_steps(
     }
     if not recordings:
         return {}, []
+
     names = list(recordings)
     jobs = executor.parallelism(plans)
     results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
@@ -199,7 +202,8 @@ def _record_application_steps(
 
 
 def _has_elections(system: System) -> bool:
-    replicated = [nodes for nodes in (system.services or {"": system.nodes}).values() if nodes[1:]]
+    groups = list(system.services.values()) if system.services else [system.nodes]
+    replicated = [nodes for nodes in groups if len(nodes) > 1]
     assert isinstance(system, ExternalSystem)
     return any(system.service_of(nodes[0]).roles for nodes in replicated)
 
@@ -254,6 +258,7 @@ def _excuse_rejected_settings(
     error = outcome.error
     if outcome.ops and error.code != ErrorCode.OPERATION_NEVER_SUCCEEDED:  # Something else failed.
         return outcome
+
     last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]
     message = sanitize_line(": ".join([first_clause(error.message), *last_log_line]))
     finding = replace(error_to_finding(error), message=message)

@@ -255,15 +255,15 @@ class _MutationTester:
         if any(outcome.effect for outcome in outcomes):
             outcomes += yield from self._run_mutation(mutation, plans[TRIAL_RUNS:])
         exit_code, text, may_be_correct = self._summarize(mutation, outcomes)
-        detected = sum(
-            outcome.run.exit_code == EXIT_FAILED for outcome in outcomes if outcome.effect
-        )
+
+        detected = _count_detections(outcomes)
         is_weak = 2 * detected <= len(outcomes) and not may_be_correct
         suggestion: Sequence[str] = ()
         if is_weak:
             suggestion = yield from self._find_suggestion(mutation, plans[:TRIAL_RUNS])
         if suggestion and not any(outcome.effect for outcome in outcomes):
             text = f"SURVIVED: {MUTATIONS[mutation].inapplicable_reason}"
+
         details = suggestion
         if not suggestion and exit_code == EXIT_FAILED:
             example = next(outcome.effect for outcome in outcomes if outcome.effect)
@@ -278,17 +278,22 @@ class _MutationTester:
         """
         mutated = [outcome.run for outcome in outcomes if outcome.effect]
         exit_codes = Counter(run.exit_code for run in mutated)
-        if not mutated and outcomes and all(it.run.exit_code == EXIT_ERROR for it in outcomes):
+        if (
+            not mutated
+            and outcomes
+            and all(outcome.run.exit_code == EXIT_ERROR for outcome in outcomes)
+        ):
             return _MutationSummary(EXIT_UNKNOWN, f"unknown: {_unknown_reason(outcomes[0].run)}")
         if not mutated:
             status = "not triggered" if outcomes else "not applicable"
             return _MutationSummary(EXIT_OK, f"{status}: {MUTATIONS[mutation].inapplicable_reason}")
+
         if detected := exit_codes[EXIT_FAILED]:
             detectors = Counter(
                 name
                 for run in mutated
                 for name, result in run.results.items()
-                if result.exit_code == 1
+                if result.exit_code == EXIT_FAILED
             )
             unmutated = len(outcomes) - len(mutated)
             suffix = f" (not triggered in {pluralize(unmutated, 'run')})" if unmutated else ""
@@ -296,6 +301,7 @@ class _MutationTester:
             return _MutationSummary(
                 EXIT_OK, f"detected{_format_fraction(detected, mutated)}, by `{check}`{suffix}"
             )
+
         if reason := explain_why_permitted(self._checkers, self._plan.workload.options, mutation):
             return _MutationSummary(EXIT_OK, f"permitted: {reason}", may_be_correct=True)
         # The workload has no built-in checkers, only user-defined properties.
@@ -326,9 +332,7 @@ class _MutationTester:
             outcomes = yield from self._run_tasks(
                 [MutationTask(plan, mutation) for plan in passing]
             )
-            detected = sum(
-                outcome.run.exit_code == EXIT_FAILED for outcome in outcomes if outcome.effect
-            )
+            detected = _count_detections(outcomes)
             if 2 * detected > len(plans):
                 text = (
                     f"{suggestion.description}: with that change, the anomaly is detected in "
@@ -366,6 +370,10 @@ class _MutationTester:
                 outcomes[index] = result
                 yield MutationProgress(task.mutation, len(outcomes), len(tasks))
         return [outcomes[index] for index in range(len(tasks))]
+
+
+def _count_detections(outcomes: Sequence[MutationOutcome]) -> int:
+    return sum(outcome.run.exit_code == EXIT_FAILED for outcome in outcomes if outcome.effect)
 
 
 def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutcome:

@@ -186,10 +186,13 @@ def shrink_saved_run(
     target_plan, signature = _select_target_failure(
         run_dir, plan, convert(stored.results.get("results", {}), dict[str, CheckOutcome])
     )
+
     run_duration_s = stored.results.get("duration_s", 0.0)
     if not plan.driver.deterministic:  # Reserve time for the confirmation runs.
         search_time_s -= min(search_time_s / 2, CONFIRMATION_RUNS * run_duration_s)
     has_schedule = plan_info.driver_kind(plan).capabilities.controls_schedule
+    plan_time_fraction = 1 - SCHEDULE_TIME_FRACTION if has_schedule else 1
+
     original = _load_original_failure(target_plan, stored, signature)
     trials = _TrialRunner(
         signature,
@@ -200,7 +203,7 @@ def shrink_saved_run(
     path = run_dir / SHRUNK_PLAN_FILE
     overrides = plan_loader.PlanOverrides(results_dir=results_dir)
 
-    def fraction_spent(budget_fraction: float = 1 - SCHEDULE_TIME_FRACTION * has_schedule) -> float:
+    def fraction_spent(budget_fraction: float = plan_time_fraction) -> float:
         return seconds_spent() / max(search_time_s * budget_fraction, 1e-9)
 
     def save_plan(best: Plan) -> tuple[Plan, str]:
@@ -223,6 +226,7 @@ def shrink_saved_run(
         raise
     if best == target_plan:
         return None
+
     is_minimal = is_minimal and fraction_spent(1) < 1
     shrunk_plan, repro_command = save_plan(best)
     outcome, reproductions = _confirm_shrunk_plan(shrunk_plan, repro_command, results_dir, trials)
@@ -231,41 +235,59 @@ def shrink_saved_run(
     if fault_count > original.fault_count or outcome.ops > original.op_count:
         _discard_shrunk_plan(path, outcome, results_dir)
         return None
-    choices = shrunk_plan.driver_options.get("schedule_choices")
-    original_size = _format_size(original.fault_count, original.op_count)
-    summary_text = f"from {original_size} to {_format_size(fault_count, outcome.ops)}"
-    summary_text += f", in {pluralize(trials.run_count, 'run')}"
-    if (fault_count, outcome.ops) == (original.fault_count, original.op_count) and choices is None:
-        summary_text = f"no smaller failing plan was found in {pluralize(trials.run_count, 'run')}"
+
+    summary = _describe_reduction(original, shrunk_plan, fault_count, outcome.ops, trials.run_count)
     if not is_minimal:
-        summary_text += ", before time ran out"
-    if choices is not None:
-        original_choices = (
-            len(decode(safe_read_bytes(run_dir / CHOICES_FILE)))
-            if (run_dir / CHOICES_FILE).exists()
-            else 0
-        )
-        summary_text += (
-            f"; {len(choices) or 'none'} of {original_choices:,} random scheduling choices remain"
-        )
-    if not shrunk_plan.driver.deterministic:  # A live run may not fail every time.
-        summary_text += f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
-    elif not reproductions and outcome.exit_code != EXIT_ERROR:
-        reason = "state leaks between runs, or the code depends on the iteration order of a set"
-        summary_text += f"; in a new process the shrunk plan DOES NOT fail: {reason}"
+        summary += ", before time ran out"
+    summary += _describe_schedule_choices(shrunk_plan, run_dir)
+    summary += _describe_reproducibility(shrunk_plan, outcome, reproductions)
     if reproductions and outcome.directory:
         explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
-        note = ShrinkSummary(
-            summary_text,
-            describe_removals(explicit_plan, shrunk_plan),
-            run_dir.resolve().name,
-            outcome.directory.name,
-        )
-        with suppress(OSError, UserError):  # The shrunk plan is already saved.
-            for directory in (outcome.directory, run_dir):
-                save_shrink_summary(directory, note)
-                link_shrunk_run(directory, note)
-    return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary_text}: {path}")
+        removals = describe_removals(explicit_plan, shrunk_plan)
+        _link_runs(run_dir, outcome.directory, summary, removals)
+    return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary}: {path}")
+
+
+def _describe_reduction(
+    original: FailingRun, shrunk_plan: Plan, fault_count: int, op_count: int, run_count: int
+) -> str:
+    runs = pluralize(run_count, "run")
+    has_same_size = (fault_count, op_count) == (original.fault_count, original.op_count)
+    if has_same_size and shrunk_plan.driver_options.get("schedule_choices") is None:
+        return f"no smaller failing plan was found in {runs}"
+    original_size = _format_size(original.fault_count, original.op_count)
+    return f"from {original_size} to {_format_size(fault_count, op_count)}, in {runs}"
+
+
+def _describe_schedule_choices(shrunk_plan: Plan, run_dir: Path) -> str:
+    """Return the summary's clause on the remaining scheduling choices, or "" if none are fixed."""
+    choices = shrunk_plan.driver_options.get("schedule_choices")
+    if choices is None:
+        return ""
+    path = run_dir / CHOICES_FILE
+    original_count = len(decode(safe_read_bytes(path))) if path.exists() else 0
+    return f"; {len(choices) or 'none'} of {original_count:,} random scheduling choices remain"
+
+
+def _describe_reproducibility(shrunk_plan: Plan, outcome: RunResult, reproductions: int) -> str:
+    """Return the summary's clause on a plan that may not fail every time, or else ""."""
+    if not shrunk_plan.driver.deterministic:
+        return f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
+    if not reproductions and outcome.exit_code != EXIT_ERROR:
+        reason = "state leaks between runs, or the code depends on the iteration order of a set"
+        return f"; in a new process the shrunk plan DOES NOT fail: {reason}"
+    return ""
+
+
+def _link_runs(
+    original_dir: Path, shrunk_dir: Path, summary: str, removals: tuple[str, ...]
+) -> None:
+    """Save the summary in the original run and in the shrunk run, so that each names the other."""
+    note = ShrinkSummary(summary, removals, original_dir.resolve().name, shrunk_dir.name)
+    with suppress(OSError, UserError):  # The shrunk plan is already saved.
+        for directory in (shrunk_dir, original_dir):
+            save_shrink_summary(directory, note)
+            link_shrunk_run(directory, note)
 
 
 def _load_original_failure(
@@ -354,15 +376,20 @@ def _confirm_shrunk_plan(
     execute = partial(run_catching_errors, options=options)
     ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
     outcome = as_run_result(result, plan, repro_command)
-    reproductions = int(trials.reproduces_failure(outcome))
-    for _ in range(0 if plan.driver.deterministic else CONFIRMATION_RUNS - 1):
-        if reproductions:
-            reproductions += trials.run_once(plan) is not None
-        else:
+    reproductions = 1 if trials.reproduces_failure(outcome) else 0
+    if plan.driver.deterministic:
+        return outcome, reproductions
+
+    for _ in range(CONFIRMATION_RUNS - 1):
+        if reproductions == 0:  # Replace the saved run until one shows the failure.
             if outcome.directory:
                 delete_run_directory(outcome.directory)
             outcome = execute(plan)
-            reproductions = int(trials.reproduces_failure(outcome))
+            has_failed = trials.reproduces_failure(outcome)
+        else:
+            has_failed = trials.run_once(plan) is not None
+        if has_failed:
+            reproductions += 1
     return outcome, reproductions
 
 
@@ -474,13 +501,11 @@ class _TrialRunner:
         run = self.run_once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
         )
-        if (
-            run
-            and self._signature.check == "invariants"
-            and (run.failure_time or 0) < plan.time_limit
-        ):
+        if run is None:
+            return None
+        if self._signature.check == "invariants" and (run.failure_time or 0) < plan.time_limit:
             return replace(run, plan=plan)
-        return run and self.run_once(plan)
+        return self.run_once(plan)
 
     def run_once(self, plan: Plan) -> FailingRun | None:
         """Run a plan without saving files. Return None unless it shows the failure being shrunk."""

@@ -75,7 +75,8 @@ MAX_MERGED_DURATION = 3 * SECOND
 WARMUP_TIME = SECOND  # Time for the cluster to start before the first fault.
 FAILURE_SLACK = SECOND // 2  # Kept after a failure, which may occur later in the next run.
 TRIGGER_SLACK = SECOND // 2  # How much earlier the trigger of a follow-up fault may occur.
-TIME_PHASE_END, FAULT_PHASE_END = 0.3, 0.5  # Budget fractions at which steps 2 and 3 end.
+TIME_PHASE_END = 0.3  # The fraction of the budget at which step 2 ends.
+FAULT_PHASE_END = 0.5  # The fraction at which step 3 ends.
 
 
 class FailingRun(Struct, frozen=True):
@@ -124,6 +125,7 @@ def make_failing_run(
     if result is None or not result.anomalies:
         log_time = result.log_excerpts[0].time if result and result.log_excerpts else stop_time
         return FailingRun(plan, history, fault_count, log_time)
+
     anomaly = result.anomalies[0]
     op_indexes = {
         anomaly.violating_op,
@@ -131,12 +133,15 @@ def make_failing_run(
         *(op for fold in anomaly.folded_chains for op in fold.ops),
     }
     counterexample = {
-        i: call for i, call in enumerate(history.calls) if call.invoke.index in op_indexes
+        index: call for index, call in enumerate(history.calls) if call.invoke.index in op_indexes
     }
+
     events = [op for op in history.ops if op.index in anomaly.observations]
     for call in counterexample.values():
-        has_response = call.completion and call.completion.type != INFO
-        events.append(call.completion if call.completion and has_response else call.invoke)
+        if call.completion and call.completion.type != INFO:
+            events.append(call.completion)
+        else:
+            events.append(call.invoke)
     failure_time = max((op.time for op in events), default=None)
     return FailingRun(plan, history, fault_count, failure_time, frozenset(counterexample))
 
@@ -153,39 +158,47 @@ def shrink_run(
     plan = replace(
         original.plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS
     )
-    if (end := plan_info.find_workload_end(plan, original.history)) < plan.time_limit:
+    end = plan_info.find_workload_end(plan, original.history)
+    if end < plan.time_limit:
         # Otherwise a simpler plan would reach `max_events` later, and so run for longer.
         plan = replace(plan, time_limit=_floor_to_ms(end) + MS)
     shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
     start = shrinker.best
+
+    # Step 1: fix the times and targets of the faults, and end the run at the failure.
     timed = replace(plan, nemesis=extract_applied_faults(plan, original.history))
+    timed_run = replace(start, plan=timed)
     shrinker.try_plans(
-        *(
-            _truncate_after_failure(replace(start, plan=timed), slack)
-            for slack in (FAILURE_SLACK, 0)
-        ),
+        _truncate_after_failure(timed_run, FAILURE_SLACK),
+        _truncate_after_failure(timed_run, 0),
         timed,
     )
     shrinker.try_plans(_check_invariants_often(shrinker.best))
+
+    # Step 2: shorten the run.
     if shrinker.best.plan.ops is None:
         shrinker.run_passes(
             (_trim_start, _lower_thresholds, _trim_end, _stabilize_randomness),
             TIME_PHASE_END,
             _is_short,
         )
+
+    # Step 3: fix the operations, and remove faults.
     shrinker.try_explicit_ops()
     fault_passes = (_ProbabilisticDeletion("nemesis", _estimate_fault_priors), _merge_faults)
     shrinker.run_passes(fault_passes, FAULT_PHASE_END, lambda run: run.fault_count <= 1)
-    passes: tuple[ShrinkPass, ...]
-    passes = (
+
+    # Step 4: remove operations, and try all other reductions again.
+    passes: tuple[ShrinkPass, ...] = (
         _ProbabilisticDeletion("ops", _estimate_op_priors),
         *fault_passes,
         _trim_end,
         _trim_start,
         _lower_thresholds,
         _lower_rate,
+        _stabilize_randomness,
+        _simplify_config,
     )
-    passes += (_stabilize_randomness, _simplify_config)
     if shrinker.best.op_count > MAX_SCHEDULED_OPS:
         shrinker.run_passes(passes, 1, lambda run: run.op_count <= MAX_SCHEDULED_OPS)
         shrinker.try_explicit_ops()
@@ -226,10 +239,10 @@ class _Shrinker:
                 run
                 and run.fault_count <= original.fault_count
                 and run.op_count <= original.op_count
+                and run.size <= self.best.size
             ):
-                if run.size <= self.best.size:
-                    self.best = run
-                    return True
+                self.best = run
+                return True
             if self._budget_used() >= 1:
                 break
         return False
@@ -239,11 +252,9 @@ class _Shrinker:
 
         The list is taken from the smallest failing run so far.
         """
-        if (
-            self.best.plan.ops is None
-            and self._budget_used() < 1
-            and (explicit_plan := _make_ops_explicit(self.best))
-        ):
+        if self.best.plan.ops is not None or self._budget_used() >= 1:
+            return
+        if explicit_plan := _make_ops_explicit(self.best):
             self.try_plans(
                 _truncate_after_failure(replace(self.best, plan=explicit_plan), 0), explicit_plan
             )
@@ -264,8 +275,10 @@ class _Shrinker:
             budget_limit: Stop when this fraction of the time budget has been spent.
             is_done: Stop when this function returns True for the smallest failing run.
         """
-        # Delay `_simplify_config`, which is cheaper once the run is small.
-        misses = {shrink_pass: 8 * (shrink_pass is _simplify_config) for shrink_pass in passes}
+        misses = dict.fromkeys(passes, 0)
+        if _simplify_config in misses:  # Delay this pass, which is cheaper once the run is small.
+            misses[_simplify_config] = 8
+
         while self._budget_used() < budget_limit and not is_done(self.best):
             shrink_pass = min(passes, key=misses.__getitem__)
             if misses[shrink_pass] >= min(200, self.best.size // 2):
@@ -339,38 +352,42 @@ def shrink_schedule_choices(
     def try_removing(names: Collection[str]) -> bool:
         nonlocal remaining
         candidate = {name: choice for name, choice in remaining.items() if name not in names}
-        if has_time_left() and reproduce(
-            replace(plan, driver_options={**options, "schedule_choices": candidate})
-        ):
+        options_with_choices = {**options, "schedule_choices": candidate}
+        if has_time_left() and reproduce(replace(plan, driver_options=options_with_choices)):
             remaining = candidate
-        return remaining is candidate
+            return True
+        return False
 
+    # Try to remove all choices, and then each kind. A name's second word is its kind.
     if not try_removing(choices):
         kinds = Counter(name.split()[1] for name in choices)
-        for kind, _ in kinds.most_common() if len(kinds) > 1 else ():
-            try_removing({name for name in remaining if name.split()[1] == kind})
+        if len(kinds) > 1:
+            for kind, _ in kinds.most_common():
+                try_removing({name for name in remaining if name.split()[1] == kind})
+
+    # Then try to remove ever smaller chunks.
     size = len(remaining)
     while size > 1 and has_time_left():
         size = (size + 1) // 2
         names = list(remaining)
         for start in reversed(range(0, len(names), size)):  # Later choices affect less of the run.
-            if len(chunk := set(names[start : start + size])) < len(remaining):
+            chunk = set(names[start : start + size])
+            if len(chunk) < len(remaining):
                 try_removing(chunk)
         size = min(size, len(remaining))
-    return (
-        replace(plan, driver_options={**options, "schedule_choices": remaining})
-        if len(remaining) <= MAX_SCHEDULE_CHOICES
-        else plan
-    )
+
+    if len(remaining) > MAX_SCHEDULE_CHOICES:
+        return plan
+    return replace(plan, driver_options={**options, "schedule_choices": remaining})
 
 
 def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
     """Describe what shrinking removed, in phrases such as "2 of 3 kill faults"."""
-    old_counts, new_counts = (
-        Counter(fault.name for fault in p.nemesis) for p in (original, shrunk_plan)
-    )
+    old_counts = Counter(fault.name for fault in original.nemesis)
+    new_counts = Counter(fault.name for fault in shrunk_plan.nemesis)
     removals = [
-        f"{n} of {old_counts[name]} {name} faults" for name, n in (old_counts - new_counts).items()
+        f"{count} of {old_counts[name]} {name} faults"
+        for name, count in (old_counts - new_counts).items()
     ]
     sizes = {
         "nodes": (original.nodes, shrunk_plan.nodes),
@@ -417,10 +434,10 @@ def _trim_end(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     `misses` counts the failed attempts in a row, and varies how much is cut.
     """
     plan = run.plan
-    if not misses and (
-        truncated := _truncate_after_failure(run, FAILURE_SLACK if plan.ops is None else 0)
-    ):
-        return truncated
+    if misses == 0:
+        slack = FAILURE_SLACK if plan.ops is None else 0
+        if truncated := _truncate_after_failure(run, slack):
+            return truncated
     if run.failure_time is not None and run.failure_time < plan.time_limit and plan.nemesis:
         return None  # The failure needs the whole run.
     limit = _floor_to_ms(round(plan.time_limit * (1 - _removal_fraction(misses))))
@@ -446,21 +463,22 @@ def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     )
     if not starts:
         return None
-    start = _floor_to_ms(starts[min(misses, int(rng.expovariate(0.4))) % len(starts)])
+
+    steps_back = min(misses, int(rng.expovariate(0.4)))
+    start = _floor_to_ms(starts[steps_back % len(starts)])
     offset = start - WARMUP_TIME
     faults = tuple(fault for fault in plan.nemesis if _latest_end(fault) > start)
     counterexample = _find_counterexample_ops(run)
     ops = plan.ops and tuple(
         op for i, op in enumerate(plan.ops) if op.at >= offset or i in counterexample
     )
+
     shifted = _shift_times(replace(plan, nemesis=faults, ops=ops), -offset, WARMUP_TIME // 2)
     shifted = _enable_reseeding(_round_times(replace(shifted, time_limit=plan.time_limit - offset)))
     overrides = {**plan.overrides, **sample_low_thresholds(_find_reachable_thresholds(run), rng)}
-    return (
-        replace(_duplicate_all_messages(shifted), overrides=overrides)
-        if rng.random() < 0.6
-        else shifted
-    )
+    if rng.random() < 0.6:
+        return replace(_duplicate_all_messages(shifted), overrides=overrides)
+    return shifted
 
 
 def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
@@ -472,8 +490,10 @@ def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     lowered = sample_low_thresholds(_find_reachable_thresholds(run), rng)
     if not lowered:
         return None
-    ops, counterexample = plan.ops, _find_counterexample_ops(run)
-    ops = ops and tuple(op for i, op in enumerate(ops) if i in counterexample or rng.random() < 0.4)
+    ops = plan.ops
+    if ops:
+        needed = _find_counterexample_ops(run)
+        ops = tuple(op for index, op in enumerate(ops) if index in needed or rng.random() < 0.4)
     return _enable_reseeding(replace(plan, overrides={**plan.overrides, **lowered}, ops=ops))
 
 
@@ -513,18 +533,22 @@ class _ProbabilisticDeletion:
         if not items:
             return None
         names = [repr(item) for item in items]
-        if self._last_deleted and self._last_deleted.keys() <= set(
-            names
-        ):  # The last attempt missed.
+        if self._last_deleted and self._last_deleted.keys() <= set(names):
+            # The last attempt missed, so one of its items is needed. Apply Bayes' rule.
             p_any_needed = 1 - prod(1 - p_needed for p_needed in self._last_deleted.values())
             self._posteriors |= {
                 name: p_needed / p_any_needed for name, p_needed in self._last_deleted.items()
             }
+
         priors = self._estimate_priors(run)
-        p_needed = [self._posteriors.get(*pair) for pair in zip(names, priors, strict=True)]
+        p_needed = [
+            self._posteriors.get(name, prior) for name, prior in zip(names, priors, strict=True)
+        ]
         if min(p_needed) > 0.99:  # The misses may have been due to timing, so start over.
             self._posteriors.clear()
             p_needed = priors
+
+        # Delete the least needed items. Their number maximizes the expected reduction.
         order = sorted(range(len(items)), key=p_needed.__getitem__)
         p_successes = accumulate((1 - p_needed[i] for i in order), mul)
         _, size = max((size * p_success, size) for size, p_success in enumerate(p_successes, 1))
@@ -575,20 +599,28 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     """
     faults = run.plan.nemesis
     timed = [
-        f for f in faults if f.name in MERGEABLE_FAULTS and {"at", "duration"} <= set(f.options)
+        fault
+        for fault in faults
+        if fault.name in MERGEABLE_FAULTS and {"at", "duration"} <= set(fault.options)
     ]
     kinds = Counter(fault.name for fault in timed)
     candidates = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
     if not candidates or plan_info.driver_kind(run.plan) is not DriverKind.SIM:
         return None
+
     anchor = candidates[-1 - misses % len(candidates)]
-    others = [f for f in candidates if f.name == anchor.name and f is not anchor]
-    others.sort(key=lambda f: abs(_fault_start(f) - _fault_start(anchor)))
-    group = [anchor, *others[: len(others) if misses % 3 == 0 else 1]]
+    others = [fault for fault in candidates if fault.name == anchor.name and fault is not anchor]
+    others.sort(key=lambda fault: abs(_fault_start(fault) - _fault_start(anchor)))
+    if misses % 3 == 0:
+        group = [anchor, *others]
+    else:
+        group = [anchor, *others[:1]]
     begin = min(map(_fault_start, group))
     end = max(map(_fault_end, group))
-    if end - begin > max(MAX_MERGED_DURATION, *(_fault_end(f) - _fault_start(f) for f in group)):
+    longest = max(_fault_end(fault) - _fault_start(fault) for fault in group)
+    if end - begin > max(MAX_MERGED_DURATION, longest):
         return None
+
     merged = ComponentSpec(
         anchor.name,
         {
@@ -624,11 +656,9 @@ def _enable_reseeding(plan: Plan) -> Plan:
 
     Removing an early event then does not change the random choices after it.
     """
-    return (
-        replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
-        if plan_info.driver_kind(plan) is DriverKind.SIM
-        else plan
-    )
+    if plan_info.driver_kind(plan) is not DriverKind.SIM:
+        return plan
+    return replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
 
 
 def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
@@ -641,6 +671,7 @@ def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:
+    """Propose one of the simpler variants of the plan. Each miss selects the next variant."""
     plans = [plan for plan in _generate_simpler_plans(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
     return plan if plan and build.is_runnable(plan) else None
@@ -663,22 +694,40 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
         pinned_clients=PinnedClients(),
         concurrency=plan.concurrency - len(plan.pinned_clients),
     )
-    for names in dict.fromkeys((tuple(plan.overrides), *((name,) for name in plan.overrides))):
-        yield replace(plan, overrides=_omit_keys(plan.overrides, *names))
+    yield replace(plan, overrides={})
+    if len(plan.overrides) > 1:
+        for name in plan.overrides:
+            yield replace(plan, overrides=_omit_keys(plan.overrides, name))
     if _has_explicit_ops(plan):  # These options then have no effect.
         yield replace(
             plan,
             workload=ComponentSpec(workload.name, _omit_keys(workload.options, *fuzzable)),
             rate=None,
         )
+    yield from _generate_smaller_clusters(plan)
+
+    essential = {"schedule_choices", "invariants", "max_events", *RESEED_OPTIONS}
+    for name in sorted(plan.driver_options.keys() - essential):
+        yield replace(plan, driver_options=_omit_keys(plan.driver_options, name))
+    for name in fuzzable:
+        yield replace(
+            plan, workload=ComponentSpec(workload.name, _omit_keys(workload.options, name))
+        )
+
+
+def _generate_smaller_clusters(plan: Plan) -> Iterable[Plan]:
+    """Yield variants of `plan` with fewer keys, nodes or clients."""
+    workload = plan.workload
     keys = workload.options.get("keys", components.build_workload(plan).keys)
     if isinstance(keys, int) and keys > 1 and not _has_explicit_ops(plan):
         for key_count in (1, keys // 2):
-            yield replace(
-                plan, workload=ComponentSpec(workload.name, {**workload.options, "keys": key_count})
-            )
-    for nodes in range(1, plan.nodes if can_resize_cluster(plan) else 0):
-        yield replace(plan, nodes=nodes)
+            options = {**workload.options, "keys": key_count}
+            yield replace(plan, workload=ComponentSpec(workload.name, options))
+
+    if can_resize_cluster(plan):
+        for nodes in range(1, plan.nodes):
+            yield replace(plan, nodes=nodes)
+
     for clients in dict.fromkeys((plan.nodes, plan.concurrency // 2, 2, 1)):
         if 0 < clients < plan.concurrency:
             ops = plan.ops and tuple(
@@ -686,15 +735,6 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
                 for op in plan.ops
             )
             yield replace(plan, concurrency=clients, ops=ops)
-    for name in sorted(
-        plan.driver_options.keys()
-        - {"schedule_choices", "invariants", "max_events", *RESEED_OPTIONS}
-    ):
-        yield replace(plan, driver_options=_omit_keys(plan.driver_options, name))
-    for name in fuzzable:
-        yield replace(
-            plan, workload=ComponentSpec(workload.name, _omit_keys(workload.options, name))
-        )
 
 
 def _affect_every_request(fault: ComponentSpec) -> ComponentSpec:
@@ -735,6 +775,7 @@ def _round_times(plan: Plan) -> Plan:
 
 
 def _shift_times(plan: Plan, offset: Nanos, earliest: Nanos = 0) -> Plan:
+    """Add `offset` to all times. A negative offset moves no time to before `earliest`."""
     return _map_times(plan, lambda time: max(min(time, earliest), time + offset))
 
 
@@ -743,23 +784,17 @@ def _map_times(plan: Plan, map_time: Callable[[Nanos], Nanos]) -> Plan:
 
     def retime_fault(fault: ComponentSpec) -> ComponentSpec:
         at = map_time(_fault_start(fault))
-        if "until" in fault.options:
-            until = max(at + MS, map_time(parse_duration(fault.options["until"])))
-            fault = replace(fault, options={**fault.options, "until": serialize_duration(until)})
-        if "not_before" in fault.options:
-            return ComponentSpec(
-                fault.name, {**fault.options, "not_before": serialize_duration(at)}
-            )
-        if "at" not in fault.options:
-            return fault
-        duration_option = (
-            {"duration": serialize_duration(max(MS, map_time(_fault_end(fault)) - at))}
-            if "duration" in fault.options
-            else {}
-        )
-        return ComponentSpec(
-            fault.name, {**fault.options, "at": serialize_duration(at), **duration_option}
-        )
+        options = dict(fault.options)
+        if "until" in options:
+            until = max(at + MS, map_time(parse_duration(options["until"])))
+            options["until"] = serialize_duration(until)
+        if "not_before" in options:
+            options["not_before"] = serialize_duration(at)
+        elif "at" in options:
+            options["at"] = serialize_duration(at)
+            if "duration" in options:
+                options["duration"] = serialize_duration(max(MS, map_time(_fault_end(fault)) - at))
+        return replace(fault, options=options)
 
     ops = plan.ops and tuple(replace(op, at=map_time(op.at)) for op in plan.ops)
     return replace(plan, nemesis=tuple(map(retime_fault, plan.nemesis)), ops=ops)
@@ -786,8 +821,9 @@ def _make_ops_explicit(run: FailingRun) -> Plan | None:
     plan = replace(plan, burst_on_role_change=0)
     if not components.build_workload(plan).supports_op_list:
         return replace(
-            plan, ops=tuple(ScheduledOp(o.time) for o in invoked if o.time < plan.time_limit)
+            plan, ops=tuple(ScheduledOp(op.time) for op in invoked if op.time < plan.time_limit)
         )
+
     end = max(plan.time_limit, _floor_to_ms(run.failure_time or 0) + MS)
     ops = []
     for op in invoked:
@@ -812,13 +848,14 @@ def _find_counterexample_ops(run: FailingRun) -> set[int]:
     plan = run.plan
     indexes = set()
     pending: dict[int | None, deque[int]] = defaultdict(deque)
-    for i, op in enumerate(plan.ops or ()):
-        pending[op.client].append(i)
+    for op_index, op in enumerate(plan.ops or ()):
+        pending[op.client].append(op_index)
     for call_index, call in enumerate(run.history.calls):
-        if queue := pending[_client_index(plan, call.invoke) if _has_explicit_ops(plan) else None]:
-            i = queue.popleft()
+        client = _client_index(plan, call.invoke) if _has_explicit_ops(plan) else None
+        if queue := pending[client]:
+            op_index = queue.popleft()
             if call_index in run.counterexample:
-                indexes.add(i)
+                indexes.add(op_index)
     return indexes
 
 
@@ -827,6 +864,14 @@ def _client_index(plan: Plan, op: Op) -> int:
 
 
 # Explicit faults.
+
+
+class _RecordedInjection(Struct, frozen=True):
+    """The start of a fault in a history. `options` repeat its targets and its trigger."""
+
+    invoked_at: Nanos
+    applied_at: Nanos
+    options: dict[str, Any]
 
 
 def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec, ...]:
@@ -840,39 +885,35 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
     """
     entries = dict(zip(list_package_names(plan), plan.nemesis, strict=True))
     faults: list[tuple[Nanos, ComponentSpec]] = []
-    active: dict[str, tuple[Nanos, Nanos, dict[str, Any]]] = {}  # (invoked, applied, options)
+    active: dict[str, _RecordedInjection] = {}
     invoke_times: dict[str, Nanos] = {}
     requested_targets: dict[str, Any] = {}  # The target spec that was chosen.
     trigger_times: dict[str, Nanos | None] = {}  # When the fault's trigger occurred.
+
     for op in history.ops:
         if op.process != "nemesis" or not isinstance(op.value, dict):
             continue
         name = str(op.value.get("package") or op.value.get("fault"))
         state = op.value.get("state")
-        if state is None:
-            invoke_times[name], requested_targets[name] = op.time, op.value.get("targets")
+        if state is None:  # This is the invocation of a start or a stop.
+            invoke_times[name] = op.time
+            requested_targets[name] = op.value.get("targets")
             trigger_times[name] = op.value.get("trigger_time")
         elif state == "installed" and name in entries:
             start = invoke_times.get(name, op.time)
             if name in active:  # The previous stop had nothing to heal.
                 faults.append(_make_explicit_fault(entries[name], active.pop(name), start))
             requested = requested_targets.get(name)
-            targets = (
-                {"targets": requested}
-                if requested in LEADING_ROLES
-                else _extract_targets(entries[name], op.value)
-            )
-            active[name] = (
-                start,
-                op.time,
-                targets | _pin_trigger(entries[name], trigger_times.get(name)),
-            )
+            if requested in LEADING_ROLES:
+                targets = {"targets": requested}
+            else:
+                targets = _extract_targets(entries[name], op.value)
+            trigger = _pin_trigger(entries[name], trigger_times.get(name))
+            active[name] = _RecordedInjection(start, op.time, targets | trigger)
         elif state == "healed" and name in active:
-            faults.append(
-                _make_explicit_fault(
-                    entries[name], active.pop(name), invoke_times.get(name, op.time)
-                )
-            )
+            end = invoke_times.get(name, op.time)
+            faults.append(_make_explicit_fault(entries[name], active.pop(name), end))
+
     faults += [
         _make_explicit_fault(entries[name], injection, history.end_time)
         for name, injection in active.items()
@@ -881,18 +922,14 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
 
 
 def _make_explicit_fault(
-    entry: ComponentSpec, injection: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
+    entry: ComponentSpec, injection: _RecordedInjection, end: Nanos
 ) -> tuple[Nanos, ComponentSpec]:
     """Return `(start time, plan entry)` for repeating one recorded fault injection."""
-    invoked_at, applied_at, targets = injection
-    times = {
-        "at": serialize_duration(invoked_at),
-        "duration": serialize_duration(max(1, end - applied_at)),
-    }
-    options = _omit_keys(entry.options, *SCHEDULE_KEYS, "targets")
-    return invoked_at, ComponentSpec(
-        entry.name, options | targets | ({} if "not_before" in targets else times)
-    )
+    options = _omit_keys(entry.options, *SCHEDULE_KEYS, "targets") | injection.options
+    if "not_before" not in injection.options:  # Otherwise the fault keeps its trigger.
+        options["at"] = serialize_duration(injection.invoked_at)
+        options["duration"] = serialize_duration(max(1, end - injection.applied_at))
+    return injection.invoked_at, ComponentSpec(entry.name, options)
 
 
 def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, Any]:

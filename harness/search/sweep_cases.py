@@ -112,14 +112,13 @@ class PlacedFault(Struct, frozen=True):
 
     def to_spec(self) -> ComponentSpec:
         """Return the entry of a plan's `nemesis` that injects the fault."""
-        options = {
-            **asdict(self.fault.step),
-            "effect": self.fault.effect.value,
-            **({"error": self.fault.error} if self.fault.error else {}),
-            **({"only_repeatable": True} if self.fault.effect.is_repeat else {}),
-            "occurrence": self.fault.occurrence,
-            "duration": serialize_duration(self.duration),
-        }
+        options = {**asdict(self.fault.step), "effect": self.fault.effect.value}
+        if self.fault.error:
+            options["error"] = self.fault.error
+        if self.fault.effect.is_repeat:
+            options["only_repeatable"] = True
+        options["occurrence"] = self.fault.occurrence
+        options["duration"] = serialize_duration(self.duration)
         return ComponentSpec("step", options)
 
 
@@ -215,10 +214,13 @@ def make_recording_plan(
     if plan.system.name == COMPOSE:
         options.setdefault("restart", "always")
     elif "services" in options:
-        options["services"] = {name: _with_restart(it) for name, it in options["services"].items()}
+        options["services"] = {
+            name: _with_restart(service) for name, service in options["services"].items()
+        }
     thresholds = Thresholds() if plan.has_scenario else Thresholds(1, 0, 0)
     if plan.thresholds.min_ok_ops == 0:
         thresholds = replace(thresholds, min_ok_ops=0)
+    time_limit = plan.time_limit if keeps_time_limit else min(plan.time_limit, DEFAULT_TIME_LIMIT)
     return replace(
         plan,
         name=f"sweep-{plan.name}",
@@ -227,9 +229,7 @@ def make_recording_plan(
         system=ComponentSpec(plan.system.name, _with_restart(options)),
         nemesis=(),
         record_steps=True,
-        time_limit=plan.time_limit
-        if keeps_time_limit
-        else min(plan.time_limit, DEFAULT_TIME_LIMIT),
+        time_limit=time_limit,
         rate=plan.rate if keeps_rate else min(plan.rate or MAX_RATE, MAX_RATE),
         thresholds=thresholds,
         expect={},
@@ -246,7 +246,7 @@ def _with_restart(service: Any) -> Any:
 
 def make_case_plan(recording: Plan, case: SweepCase) -> Plan:
     """Return the plan that injects the faults of a case. It lasts until they have ended."""
-    end = max(it.time + it.duration for it in case.faults)
+    end = max(placed.time + placed.duration for placed in case.faults)
     settle = recording.settle
     if settle is None and recording.driver.deterministic and not case.awaits_retries:
         settle = SIMULATED_SETTLE
@@ -254,7 +254,7 @@ def make_case_plan(recording: Plan, case: SweepCase) -> Plan:
         recording,
         settle=settle,
         title=str(case),
-        nemesis=tuple(it.to_spec() for it in case.faults),
+        nemesis=tuple(placed.to_spec() for placed in case.faults),
         time_limit=max(recording.time_limit, (end // SECOND + 2) * SECOND),
     )
 
@@ -288,8 +288,12 @@ def list_cases(
             timed = _postpone_until_warm(placed, event, events, time_limit)
             case = SweepCase((timed,), case_cost, awaits_retries(event, effect))
             cases.append((case, key))
+
+    def rank(case: SweepCase) -> tuple[int, Nanos]:
+        return case.cost, case.faults[0].time
+
     distinct: dict[Hashable, SweepCase] = {}
-    for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
+    for case, key in sorted(cases, key=lambda pair: rank(pair[0])):
         if is_selected(case):
             distinct.setdefault(key, case)
     return list(distinct.values())
@@ -298,7 +302,9 @@ def list_cases(
 def find_waiting_steps(events: Iterable[StepEvent]) -> set[Step]:
     """Return the steps at which a service waits for work."""
     return {
-        it.step for it in events if it.is_waiting or it.step.request.startswith(DELIVERY_PREFIX)
+        event.step
+        for event in events
+        if event.is_waiting or event.step.request.startswith(DELIVERY_PREFIX)
     }
 
 
@@ -307,7 +313,7 @@ def find_connection_pools(events: Sequence[StepEvent]) -> dict[int, Hashable]:
     from networkx.utils import UnionFind
 
     pools: Any = UnionFind()
-    work = [it for it in events if it.connection and it.kind is not StepKind.SETUP]
+    work = [event for event in events if event.connection and event.kind is not StepKind.SETUP]
     for event in work:
         pools.union(event.connection, (event.step, event.site))
     return {event.connection: pools[event.connection] for event in work}
@@ -326,17 +332,20 @@ def _postpone_until_warm(
     tests_pool = fault.effect is StepEffect.CRASH_PROCESS or scope is ErrorScope.CONNECTION
     if not (tests_pool or fault.effect.is_lasting):
         return placed
+
     later = [
-        it
-        for it in events
-        if event.time < it.time < time_limit + QUIET_PERIOD
-        and replace(it, occurrence=event.occurrence, time=event.time, connection=event.connection)
+        other
+        for other in events
+        if event.time < other.time < time_limit + QUIET_PERIOD
+        and replace(
+            other, occurrence=event.occurrence, time=event.time, connection=event.connection
+        )
         == event
     ]
-    candidates = [it for it in later if it.time < time_limit]
+    candidates = [other for other in later if other.time < time_limit]
     if event.occurrence == 1 and not candidates:
         candidates = later[:1]  # A slow program may repeat the step only after the workload.
-    last = [event, *candidates][-1]
+    last = candidates[-1] if candidates else event
     return PlacedFault(replace(fault, occurrence=last.occurrence), placed.site, last.time)
 
 
@@ -368,43 +377,55 @@ def awaits_retries(event: StepEvent, effect: StepEffect) -> bool:
     return event.kind is StepKind.WRITE or effect is StepEffect.LOSE_REPLY
 
 
+def _choose_occurrence(occurrences: Sequence[StepEvent], time_limit: Nanos) -> StepEvent:
+    """Prefer a step's second occurrence, since the first may find a cold cache or no rows."""
+    if len(occurrences) == 1:
+        return occurrences[0]
+    first, second = occurrences[:2]
+    # However, a fault during the workload has more to disturb than a fault after it.
+    return first if first.time < time_limit <= second.time else second
+
+
 def _select_events(
     events: Sequence[StepEvent], time_limit: Nanos
 ) -> Iterator[tuple[StepEvent, int]]:
     """Yield the occurrences of steps at which to inject faults, each with its cost."""
-
-    def select(occurrences: Sequence[StepEvent]) -> StepEvent:
-        # The first occurrence often finds a cold cache, or an empty table.
-        first = occurrences[0]
-        second = occurrences[:2][-1]
-        # However, a fault during the workload has more to disturb than a fault after it.
-        return first if first.time < time_limit <= second.time else second
-
     singles: dict[tuple[object, ...], list[StepEvent]] = {}
     for (step, site, is_reply), group in _group_events(events).items():
         if len(group) == 1:
             verb = step.request.partition(" ")[0]
             singles.setdefault((step.sender, step.receiver, verb, site, is_reply), []).extend(group)
             continue
-        firsts = [it for it in group if it.repetition == 1] or group
+
+        firsts = [event for event in group if event.repetition == 1] or group
         is_background = group[-1].time > time_limit + QUIET_PERIOD
-        cost = KIND_COSTS[group[0].kind] + BACKGROUND_COST * is_background
-        is_repeatable = any(it.is_repeatable for it in group)  # Operations can share a label.
-        yield replace(select(firsts), is_repeatable=is_repeatable), cost
+        cost = KIND_COSTS[group[0].kind]
+        if is_background:
+            cost += BACKGROUND_COST
+        is_repeatable = any(event.is_repeatable for event in group)  # Operations can share a label.
+        yield replace(_choose_occurrence(firsts, time_limit), is_repeatable=is_repeatable), cost
         if group[0].kind is StepKind.SETUP or is_background:
             continue
+
         for repetition, ordinal in _ORDINALS.items():
-            repeats = [it for it in group if it.repetition == repetition]
+            repeats = [event for event in group if event.repetition == repetition]
             # Only powers of two are recorded, so this requires about half as many repeats as first
             # calls. Rarer repeats come from overlapping operations.
             if repeats and len(repeats) >= len(firsts) - 1 and firsts is not group:
                 repeat_site = ", ".join(filter(None, (site, f"{ordinal} call")))
-                yield replace(select(repeats), site=repeat_site), cost + _REPETITION_COST
+                repeat = _choose_occurrence(repeats, time_limit)
+                yield replace(repeat, site=repeat_site), cost + _REPETITION_COST
+
     for similar in singles.values():
         # Many labels that each occur once probably contain an ID. A few are initialization.
         has_ids = len(similar) >= MIN_LABELS_WITH_IDS
         for index, event in enumerate(similar):
-            extra = BACKGROUND_COST * (index != 1) if has_ids else _SINGLE_OCCURRENCE_COST
+            if not has_ids:
+                extra = _SINGLE_OCCURRENCE_COST
+            elif index == 1:  # The second one represents them all.
+                extra = 0
+            else:
+                extra = BACKGROUND_COST
             yield event, KIND_COSTS[event.kind] + extra
 
 
@@ -419,23 +440,28 @@ def list_second_faults(
     The second fault hits a write that `events`, the steps of that case's run, have and the
     `recorded` ones lack. Or it repeats the first fault at the next occurrence, such as a retry.
     """
-    (first,), known = case.faults, _group_events(recorded)
-    seconds: list[PlacedFault] = []
+    (first,) = case.faults
+    known = _group_events(recorded)
+    second_faults: list[PlacedFault] = []
     for key, (event, *_) in _group_events(events).items():
         if key not in known and event.kind is StepKind.WRITE and event.time > first.time:
-            effects = [it for it in list_effects(event, targets, 1) if it in _SECOND_EFFECTS]
-            seconds += place_faults(event, effects, targets)
+            effects = [
+                effect for effect in list_effects(event, targets, 1) if effect in _SECOND_EFFECTS
+            ]
+            second_faults += place_faults(event, effects, targets)
+
     again = replace(first.fault, occurrence=first.fault.occurrence + 1)
     is_promising = again.effect in (*_SECOND_EFFECTS, StepEffect.ERROR) and case.cost <= 2
-    if is_promising and all(second.fault != again for second in seconds):
-        seconds.insert(0, PlacedFault(again, "", first.time + 3 * first.duration))
+    if is_promising and all(second.fault != again for second in second_faults):
+        second_faults.insert(0, PlacedFault(again, "", first.time + 3 * first.duration))
     common = replace(
         case, cost=SECOND_FAULT_COST, awaits_retries=True, is_required=False, is_default=False
     )
-    return [replace(common, faults=(first, second)) for second in seconds]
+    return [replace(common, faults=(first, second)) for second in second_faults]
 
 
 def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], list[StepEvent]]:
+    """Group events by `(step, site, is_reply)`, omitting those that only wait for work."""
     groups: dict[tuple[Step, str, bool], list[StepEvent]] = {}
     for event in events:
         if not event.is_waiting:
@@ -445,31 +471,65 @@ def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], l
 
 def list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
     """Return the effects that make sense for a kind of step."""
+    is_from_client = event.step.sender == CLIENTS
     if event.kind is not StepKind.WRITE and event.repetition > 1:
         # A crash leaves the same state as at the first call. After an error, a program continues.
-        return [StepEffect.ERROR, StepEffect.RESET] * (event.step.sender != CLIENTS)
+        return [] if is_from_client else [StepEffect.ERROR, StepEffect.RESET]
     if event.step.request.endswith(EMPTY_REPLY_SUFFIX):
-        return [StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY] * (event.step.sender != CLIENTS)
+        return [] if is_from_client else [StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY]
     if event.step.receiver == DISK:
-        return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
-    effects = [StepEffect.CRASH_RECEIVER]
-    if event.kind is not StepKind.SETUP:
-        effects += [StepEffect.TERMINATE] + [StepEffect.CRASH_PROCESS] * event.is_from_child
-    is_from_client = event.step.sender == CLIENTS
-    is_trusted = event.protocol in DATASTORES  # To keep what it has acknowledged.
-    if event.kind is StepKind.WRITE and (is_from_client or not is_trusted):
-        effects += [StepEffect.CRASH_AFTER_REPLY] + [StepEffect.POWER_LOSS] * targets.has_disks
+        if targets.has_disks:
+            return [StepEffect.CRASH_BEFORE, StepEffect.POWER_LOSS]
+        return [StepEffect.CRASH_BEFORE]
+
+    effects = _list_process_effects(event, targets)
     if _should_repeat(event, targets):
         effects += [StepEffect.REPEAT, StepEffect.REPEAT_CONCURRENTLY]
-    if is_from_client:
-        return effects + [StepEffect.LOSE_REPLY] * (event.kind is StepKind.WRITE)
-    effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
-    effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
-    effects += [StepEffect.ERROR, StepEffect.PERSISTENT_ERROR, StepEffect.FRAGMENT_REPLY]
-    effects += [StepEffect.RESET] * (event.kind is StepKind.WRITE)
-    effects += [StepEffect.OUTAGE] + [StepEffect.SILENCE] * targets.can_silence
-    effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
-    return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
+    if not is_from_client:
+        effects += _list_call_effects(event, targets, depth)
+    elif event.kind is StepKind.WRITE:
+        effects.append(StepEffect.LOSE_REPLY)
+    return effects
+
+
+def _list_process_effects(event: StepEvent, targets: SweepTargets) -> list[StepEffect]:
+    """Return the ways to stop a process that apply to requests of both clients and services."""
+    effects = [StepEffect.CRASH_RECEIVER]
+    if event.kind is not StepKind.SETUP:
+        effects.append(StepEffect.TERMINATE)
+        if event.is_from_child:
+            effects.append(StepEffect.CRASH_PROCESS)
+
+    # A datastore behind a service is trusted to keep the writes that it has acknowledged.
+    is_trusted = event.protocol in DATASTORES and event.step.sender != CLIENTS
+    if event.kind is StepKind.WRITE and not is_trusted:
+        effects.append(StepEffect.CRASH_AFTER_REPLY)
+        if targets.has_disks:
+            effects.append(StepEffect.POWER_LOSS)
+    return effects
+
+
+def _list_call_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
+    """Return the effects that test how a service copes with a call that it makes."""
+    effects = [
+        StepEffect.CRASH_BEFORE,
+        StepEffect.CRASH_AFTER,
+        StepEffect.LOSE_REPLY,
+        StepEffect.DELAY_REPLY,
+        StepEffect.ERROR,
+        StepEffect.PERSISTENT_ERROR,
+        StepEffect.FRAGMENT_REPLY,
+    ]
+    if event.kind is StepKind.WRITE:
+        effects.append(StepEffect.RESET)
+    effects.append(StepEffect.OUTAGE)
+    if targets.can_silence:
+        effects.append(StepEffect.SILENCE)
+    if depth > 1 and event.kind is not StepKind.SETUP:
+        effects.append(StepEffect.HOLD)
+    if depth > 1 and event.kind is StepKind.WRITE:
+        effects.append(StepEffect.LONG_HOLD)
+    return effects
 
 
 def _should_repeat(event: StepEvent, targets: SweepTargets) -> bool:
@@ -483,20 +543,26 @@ def describe_sampling(events: Sequence[StepEvent]) -> list[str]:
     note = (
         "lasting faults of databases and brokers hit one step of each kind: `--step` picks others"
     )
-    return [note] * any(it.protocol in DATASTORES and it.step.sender != CLIENTS for it in events)
+    if any(event.protocol in DATASTORES and event.step.sender != CLIENTS for event in events):
+        return [note]
+    return []
 
 
 def describe_unrepeated_writes(events: Sequence[StepEvent], targets: SweepTargets) -> list[str]:
     """Return notes on the clients' HTTP writes that a sweep does not repeat."""
-    writes = [it for it in events if it.step.sender == CLIENTS and it.kind is StepKind.WRITE]
-    repeated = {it.step.request for it in writes if _should_repeat(it, targets)}
-    labels = sorted({it.step.request for it in writes} - repeated)
+    writes = [
+        event for event in events if event.step.sender == CLIENTS and event.kind is StepKind.WRITE
+    ]
+    repeated = {write.step.request for write in writes if _should_repeat(write, targets)}
+    labels = sorted({write.step.request for write in writes} - repeated)
     if not targets.repeats_put_and_delete:
         note = "PUT and DELETE were not repeated: a built-in workload expects each to apply once"
-        return [note] * any(it.startswith(_PUT_OR_DELETE) for it in labels)
-    if not (posts := [it for it in labels if it.startswith(("POST ", "PATCH "))]):
+        return [note] if any(label.startswith(_PUT_OR_DELETE) for label in labels) else []
+
+    posts = [label for label in labels if label.startswith(("POST ", "PATCH "))]
+    if not posts:
         return []
-    subject = f"{posts[0]} and {len(posts) - 1} more were" if posts[1:] else f"{posts[0]} was"
+    subject = f"{posts[0]} and {len(posts) - 1} more were" if len(posts) > 1 else f"{posts[0]} was"
     return [
         f"{subject} not repeated: if clients retry a request, as with a webhook, add "
         '`retry_for: 1m` to it, or `retry_for="1m"` to its Python operation'
@@ -510,14 +576,17 @@ def place_faults(
     for effect in effects:
         fault = StepFault(event.step, effect, event.occurrence)
         victim = event.step.sender if fault.hits_sender else event.step.receiver
-        if fault.is_at_reply == event.is_reply and not (
-            (effect.is_crash or effect is StepEffect.TERMINATE) and victim in targets.spared
-        ):
-            for error in _list_errors(event, effect) if effect.is_error else [""]:
-                yield PlacedFault(replace(fault, error=error), event.site, event.time)
+        stops_victim = effect.is_crash or effect is StepEffect.TERMINATE
+        if fault.is_at_reply != event.is_reply or (stops_victim and victim in targets.spared):
+            continue
+        errors = _list_errors(event, effect) if effect.is_error else [""]
+        for error in errors:
+            yield PlacedFault(replace(fault, error=error), event.site, event.time)
 
 
 def _list_errors(event: StepEvent, effect: StepEffect) -> Sequence[str]:
     if effect is StepEffect.ERROR:
         return event.errors
-    return [it for it in event.errors if _ERROR_SCOPES[event.protocol][it] is ErrorScope.PERIOD]
+    return [
+        error for error in event.errors if _ERROR_SCOPES[event.protocol][error] is ErrorScope.PERIOD
+    ]

@@ -117,7 +117,7 @@ def choose_base_index(plans: Sequence[Plan], seed: int) -> int:
     if round_number % FULL_ROUND_PERIOD == 0 or len(plans) == 1:
         return index
     candidates = (index, *Random(f"base {seed}").choices(indexes, k=3))
-    return next((it for it in candidates if not _is_recipe(plans[it])), index)
+    return next((candidate for candidate in candidates if not _is_recipe(plans[candidate])), index)
 
 
 def _is_recipe(plan: Plan) -> bool:
@@ -151,11 +151,13 @@ def generate_plan(
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     current = ResolvedPlan(plan)
     driver = current.driver
+
     round_number, position = divmod(seed, len(plans))
     strategy = _choose_strategy(base, current, round_number + position, rng)
     if strategy is not FuzzStrategy.KEEP_BASE:
         is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
         current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
+
     keeps_faults = strategy in (FuzzStrategy.KEEP_BASE, FuzzStrategy.KEEP_FAULTS)
     options = current.plan.driver_options
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
@@ -164,6 +166,7 @@ def generate_plan(
     if driver is DriverKind.SIM:
         current = current.with_changes(driver_options={**RESEED_OPTIONS, **options})
         current = choose_run_size(ensure_lock_contention(current), rng, keeps_length=keeps_faults)
+
     keep_probability = rng.choice((0, 0.5))  # Always drawn, so that published seeds stay valid.
     if strategy is not FuzzStrategy.MIXED_FAULTS:
         keep_probability = 1 if keeps_faults else 0
@@ -240,15 +243,18 @@ def _add_random_faults(
             faults = sampler.sample_around_failovers(FollowUpSampler.sample_isolation)
         case FuzzStrategy.ISOLATE_NODE:
             faults = [sampler.sample_isolation(), sampler.sample_triggered_kill()]
-            del faults[rng.choice((1, 2)) :]
+            fault_count = rng.choice((1, 2))
+            faults = faults[:fault_count]
         case _:
             extra_counts = (1, 2, 2, 3, 4) if strategy is FuzzStrategy.MIXED_FAULTS else (0, 1, 2)
             faults = []
     current = _add_valid_faults(current, faults)
+
     target_count = max(1, len(current.plan.nemesis) + rng.choice(extra_counts))
     for _ in range(MAX_FAULT_ATTEMPTS):
         if len(current.plan.nemesis) < target_count:
             current = _add_valid_faults(current, [sampler.sample_any()])
+
     if current.driver is DriverKind.SIM and strategy is not FuzzStrategy.KEEP_BASE:
         network = sampler.sample_around_failovers(FollowUpSampler.sample_network)
         extra = sampler.sample_around_failovers(FollowUpSampler.sample_extra_fault)
@@ -283,5 +289,7 @@ def _add_valid_faults(current: ResolvedPlan, faults: Sequence[ComponentSpec]) ->
     variant = try_changes(current, nemesis=(*current.plan.nemesis, *faults))
     if variant is not current or len(faults) == 1:
         return variant
+
+    # At least one fault is invalid. Validation is slow, so find it by bisection.
     middle = len(faults) // 2
     return _add_valid_faults(_add_valid_faults(current, faults[:middle]), faults[middle:])

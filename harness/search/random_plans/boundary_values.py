@@ -57,15 +57,16 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
     """
     lowered_durations: dict[str, SettingValue] = {}
     counts: dict[str, int] = {}
-    for name, value in ((name, value) for name, value in settings.items() if is_threshold(name)):
+    for name, value in settings.items():
+        if not is_threshold(name):
+            continue
         time = infer_duration(name, value)
         if isinstance(value, str) or is_in_ms(name) or time == value:  # Certainly a duration.
             if time > 2 * SECOND:
-                lowered_durations[name] = (
-                    "1s" if isinstance(value, str) else 1000 if time > value else SECOND
-                )
+                lowered_durations[name] = _express_one_second(value, time)
         elif isinstance(value, int) and value >= MIN_FUZZED_THRESHOLD:
             counts[name] = value
+
     originals = sorted(set(counts.values()))
     lowered = sorted(
         rng.choice([low for low in LOW_THRESHOLDS if low < value]) for value in originals
@@ -73,6 +74,14 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
     return lowered_durations | {
         name: lowered[originals.index(value)] for name, value in counts.items()
     }
+
+
+def _express_one_second(value: SettingValue, duration: Nanos) -> SettingValue:
+    """Return one second in the format of a setting whose `value` means `duration`."""
+    if isinstance(value, str):
+        return "1s"
+    is_in_milliseconds = duration > value
+    return 1000 if is_in_milliseconds else SECOND
 
 
 def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
@@ -97,6 +106,7 @@ def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, Setting
         for name, time in durations.items()
     }
     scaled = {name: _scale_value(settings[name], 1 + fraction) for name, fraction in growth.items()}
+
     grown: dict[str, SettingValue] = {}
     # The shortest duration so far whose format cannot express a small increase, such as "2s".
     shortest_fixed = inf
@@ -132,6 +142,7 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
         name: time * (anchor / time) ** attraction * log_uniform(rng, 0.7, 1.4)
         for name, time in durations.items()
     }
+
     if durations and rng.random() < 0.4:  # A session, for example, then outlives an election.
         longest = max(durations, key=durations.__getitem__)
         new[longest] = durations[longest]
@@ -140,17 +151,12 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
         adjacent = new[other] * rng.choice((0.5, 1, 1, 2)) * rng.uniform(0.9, 1.1)
         if 0.2 * durations[name] <= adjacent <= max(SECOND, durations[name]):
             new[name] = adjacent
+
     for name in sorted(durations, key=durations.__getitem__, reverse=True):
-        new[name] = min(
-            [
-                new[name],
-                *(
-                    0.7 * new[longer]
-                    for longer in durations
-                    if durations[longer] >= 2 * durations[name]
-                ),
-            ]
-        )
+        for longer in durations:
+            if durations[longer] >= 2 * durations[name]:
+                new[name] = min(new[name], 0.7 * new[longer])
+
     if "timeout" in settings and rng.random() < 0.6:
         new["timeout"] = infer_duration("timeout", settings["timeout"]) * log_uniform(rng, 0.3, 4)
     return {
@@ -208,14 +214,16 @@ def _read_user_sources(plan: Plan) -> Iterator[str]:
     options: Mapping[str, Any] = plan.system.options
     paths: list[Any] = []
     if is_import_path(plan.system.name):
-        paths = [getattr(sys.modules.get(plan.system.name.partition(":")[0]), "__file__", "")]
-    for program in () if paths else (options, *options.get("services", {}).values()):
-        if isinstance(program, Mapping):
-            paths += program.get("command", ())
-            files = program.get("files") or {}
-            yield from (
-                text for name, text in files.items() if PurePath(name).suffix in SCRIPT_SUFFIXES
-            )
+        module = sys.modules.get(plan.system.name.partition(":")[0])
+        paths.append(getattr(module, "__file__", ""))
+    else:
+        for program in (options, *options.get("services", {}).values()):
+            if isinstance(program, Mapping):
+                paths += program.get("command", ())
+                for name, text in (program.get("files") or {}).items():
+                    if PurePath(name).suffix in SCRIPT_SUFFIXES:
+                        yield text
+
     for path in (Path(str(arg)) for arg in paths):
         with suppress(OSError, ValueError, UserError):
             if path.suffix in SCRIPT_SUFFIXES - {".jar"}:
@@ -234,7 +242,9 @@ def sample_near_boundary(
     near = [time for time in boundaries if low <= 0.9 * time and time <= high]
     if not near or rng.random() < 0.5:
         return log_uniform(rng, low, high)
-    return rng.choice(near) * rng.uniform(*rng.choice(((0.9, 1), (1, 1.2), (1.2, 2), (2, 2.4))))
+    boundary = rng.choice(near)
+    min_factor, max_factor = rng.choice(((0.9, 1), (1, 1.2), (1.2, 2), (2, 2.4)))
+    return boundary * rng.uniform(min_factor, max_factor)
 
 
 def log_uniform(rng: Random, low: float, high: float) -> float:

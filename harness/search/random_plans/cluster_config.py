@@ -59,6 +59,7 @@ def _vary_node_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) 
         if shards > 1:
             return try_changes(current, nodes=rng.randint(shards + 1, shards * MAX_SHARD_REPLICAS))
         return try_changes(current, nodes=replicas)
+
     settings = current.settings
     has_services = current.traits.has_services
     sizes = {
@@ -67,9 +68,9 @@ def _vary_node_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) 
         if has_services and strip_service_prefix(name) == REPLICAS
     }
     others = {name: value for name, value in settings.items() if name not in sizes}
-    if is_import_path(plan.system.name) or boundary_values.may_have_node_count(
-        others, max([plan.nodes, *sizes.values()])
-    ):
+    if is_import_path(plan.system.name):
+        return current
+    if boundary_values.may_have_node_count(others, max([plan.nodes, *sizes.values()])):
         return current
     if not system.services:
         return try_changes(current, nodes=min(plan.nodes, boundary_values.MIN_CLUSTER_SIZE))
@@ -152,7 +153,8 @@ def _add_pinned_clients(current: ResolvedPlan, plans: Sequence[Plan], rng: Rando
     changes = {"pinned_clients": pinned, "concurrency": plan.concurrency + len(pinned)}
     keys = rng.choice((20, 50) if pinned.writers else (1, 2))
     if rng.random() < 0.6 and _allows_idle_keys(current):
-        if (variant := _set_workload_option(current, "keys", keys, **changes)) is not current:
+        variant = _set_workload_option(current, "keys", keys, **changes)
+        if variant is not current:
             return variant
     return try_changes(current, **changes)
 
@@ -201,14 +203,17 @@ def _vary_system_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
         return current
     workload = current.workload
     same_checkers = [
-        p for p in plans if components.build_workload(p).checkers.keys() == workload.checkers.keys()
+        other
+        for other in plans
+        if components.build_workload(other).checkers.keys() == workload.checkers.keys()
     ]
     names = {name for other in plans for name in other.system.options}
     for name in sorted(names):
         is_set = name in plan.system.options or name in workload.system_options
         if rng.random() < (0.25 if is_set else 0.8):  # The plan was written for its own options.
             donors = [other.system.options for other in (same_checkers if is_set else plans)]
-            donor = rng.choice(list({repr(it.get(name)): it for it in donors}.values()))
+            donor_by_value = {repr(options.get(name)): options for options in donors}
+            donor = rng.choice(list(donor_by_value.values()))
             current = _copy_system_option(current, name, donor)
             plan = current.plan
     return current
@@ -228,7 +233,9 @@ def _copy_system_option(current: ResolvedPlan, name: str, donor: Mapping[str, An
     system = current.plan.system
     if donor.get(name) == system.options.get(name):
         return current
-    unset = {key: it for key, it in donor.items() if key not in current.workload.system_options}
+    unset = {
+        key: value for key, value in donor.items() if key not in current.workload.system_options
+    }
     for companions in ({}, unset):
         options = {**companions, **system.options, name: donor.get(name)}
         options = {key: value for key, value in options.items() if value is not None}
@@ -251,7 +258,9 @@ def _allows_idle_keys(current: ResolvedPlan) -> bool:
 
 def _vary_operation_mix(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
     """Return the plan with extreme values for some options of the `tree` workload."""
-    for name, values in OPERATION_MIXES.items() if current.workload.name == "tree" else ():
+    if current.workload.name != "tree":
+        return current
+    for name, values in OPERATION_MIXES.items():
         if rng.random() < 0.5:
             current = _set_workload_option(current, name, rng.choice(values))
     return current
@@ -301,16 +310,18 @@ def _vary_driver_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
             "clock_skew": skew,
         }
     options["check_every"] = 20
+
     shortest = min([SECOND, *boundary_values.find_system_durations(plan, settings)]) / US
     healthy_us = _find_longest_healthy_delay(current) / US
     # A disk must be able to serve all clients within the system's shortest duration.
     for name, max_us in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
         delay_us = min(log_uniform(rng, 50, min(max_us, 10_000)), healthy_us)
         options[name] = serialize_duration(floor(delay_us) * US)
+
     chosen = {
-        n: value
-        for n, value in options.items()
-        if (n == "clock_skew" or rng.random() < 0.5) and value
+        name: value
+        for name, value in options.items()
+        if (name == "clock_skew" or rng.random() < 0.5) and value
     }
     return try_changes(current, driver_options={**plan.driver_options, **chosen})
 

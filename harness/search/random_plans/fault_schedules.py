@@ -74,7 +74,9 @@ def _list_links(steps: Sequence[StepEvent]) -> list[tuple[str, str]]:
     """Return the pairs of services between which there was traffic."""
     links = {(event.step.sender, event.step.receiver) for event in steps}
     return sorted(
-        link for link in links if {CLIENTS, DISK}.isdisjoint(link) and len(set(link)) == 2
+        (sender, receiver)
+        for sender, receiver in links
+        if sender != receiver and {CLIENTS, DISK}.isdisjoint((sender, receiver))
     )
 
 
@@ -84,7 +86,7 @@ def _select_active_targets(
     """Return the targets that belong to a service that sent or received a request."""
     active = {name for event in steps for name in (event.step.sender, event.step.receiver)}
     active |= {node for name in active for node in system.services.get(name, ())}
-    return [it for it in targets if it.partition(".")[0] in active] or list(targets)
+    return [target for target in targets if target.partition(".")[0] in active] or list(targets)
 
 
 class FaultSampler:
@@ -106,31 +108,34 @@ class FaultSampler:
         reused. If an application's `steps` were recorded, faults hit only the services and links
         that had traffic, and start at a step instead of at a log line or a file change.
         """
-        self._plan = plan = resolved.plan
+        plan = resolved.plan
+        system = resolved.system
+        self._plan = plan
         self._resolved = resolved
         self._rng = rng
-        self._system = system = resolved.system
+        self._system = system
         self._is_live = not plan.driver.deterministic
         self._duration_range_ms = FAULT_DURATIONS_MS[resolved.driver]
         times = boundary_values.find_system_durations(plan, {**resolved.settings, **plan.overrides})
         self._system_durations_ms = [time / MS for time in times]
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
+
         self._targets = _list_targets(system)
         self._links = _list_links(steps)
         self._step_cases: Sequence[sweep_cases.SweepCase] = ()
         if steps:
             assert isinstance(system, ExternalSystem)
             self._targets = _select_active_targets(self._targets, system, steps)
-            targets = sweep_cases.find_sweep_targets(
-                system, is_simulated=False
-            )  # No power failures.
+            # Passing is_simulated=False leaves out power failures.
+            targets = sweep_cases.find_sweep_targets(system, is_simulated=False)
             self._step_cases = sweep_cases.list_cases(
                 steps, targets, sweep_cases.DEFAULT_TIME_LIMIT, depth=2
             )
         self._focus_target = rng.choice(self._targets)
         self._focus_probability = rng.choice((0.3, 0.9))
         self._single_target = self._focus_target if len(system.services) > 1 else "one"
+
         base_faults = [fault for other in plans for fault in other.nemesis]
         tolerated = find_tolerated_faults(system, base_faults)
         self._base_faults = [
@@ -142,11 +147,10 @@ class FaultSampler:
         # A replacement would destroy another copy of the data, in addition to the corrupted ones.
         if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
             kinds.discard("replace")
-        self._kinds = [
-            *sorted(kinds),
-            *(kind for kind in FAVORED_KINDS if kind in kinds),
-            *["step"] * (STEP_FAULT_WEIGHT if self._step_cases else 0),
-        ]
+        # A kind that is listed several times is sampled more often.
+        self._kinds = sorted(kinds) + [kind for kind in FAVORED_KINDS if kind in kinds]
+        if self._step_cases:
+            self._kinds += ["step"] * STEP_FAULT_WEIGHT
 
     def sample_any(self) -> ComponentSpec:
         """Sample a random fault: a new one of a standard kind, or one copied from a base plan.
@@ -165,6 +169,7 @@ class FaultSampler:
                 return self._sample_standard_fault(kind)
         elif self._system.capabilities.tolerated_faults:
             return self._sample_declared_fault(kind)
+
         fault = rng.choice(base_faults)
         if fault_kind(kind) not in RESCHEDULABLE_KINDS or rng.random() < 0.3:
             return fault
@@ -218,20 +223,16 @@ class FaultSampler:
             return self.sample_any()
         leader_roles = sorted(system.roles & set(LEADING_ROLES))
         kind = "pause" if "pause" in self._kinds and rng.random() < 0.15 else "partition"
-        targets = rng.choice(
-            [
-                self._single_target,
-                *leader_roles,
-                *leader_roles,
-                *(["one-way"] * (kind == "partition")),
-            ]
-        )
+        candidates = [self._single_target, *leader_roles, *leader_roles]
+        if kind == "partition":
+            candidates.append("one-way")
+        targets = rng.choice(candidates)
+
         low, high = self._duration_range_ms
         failover = max([low, *(time for time in self._system_durations_ms if time <= high / 3)])
-        duration_ms, gap_ms = (
-            max(failover, high / 10) * rng.uniform(*factor_range)
-            for factor_range in ((1.2, 4), (0.5, 2))
-        )
+        unit_ms = max(failover, high / 10)
+        duration_ms = unit_ms * rng.uniform(1.2, 4)
+        gap_ms = unit_ms * rng.uniform(0.5, 2)
         schedule = {
             "at": format_ms(gap_ms + low),
             "duration": format_ms(duration_ms),
@@ -249,14 +250,15 @@ class FaultSampler:
         If kills are not allowed for this system, another random fault is returned.
         """
         rng = self._rng
-        (low, high) = self._duration_range_ms
+        low, high = self._duration_range_ms
         if self._step_cases:
             return self._sample_step_fault()
         if "kill" not in self._kinds:
             return self.sample_any()
-        if (candidate_triggers := rare_triggers(self._system)) and rng.random() < 0.5:
+        triggers = rare_triggers(self._system)
+        if triggers and rng.random() < 0.5:
             # Favor the last trigger, which is on a disk write.
-            trigger = rng.choice((*candidate_triggers, candidate_triggers[-1]))
+            trigger = rng.choice((*triggers, triggers[-1]))
             downtime = format_ms(log_uniform(rng, low, 3 * low))
             return ComponentSpec(
                 "kill", {"targets": TRIGGER_NODE, "trigger": trigger, "duration": downtime}
@@ -290,6 +292,7 @@ class FaultSampler:
         options: dict[str, Any] = {"targets": targets}
         if counts and not is_focused and rng.random() < 0.5:  # Each injection picks one of the two.
             options["targets"] = {ONE_OF: rng.sample([*sorted(system.roles), *counts], 2)}
+
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
             link = list(rng.choice(self._links)) if self._links else rng.sample(services, 2)
             return ComponentSpec(name, {"links": [link]} | self._sample_schedule())
@@ -301,6 +304,7 @@ class FaultSampler:
                 choices = (*WEIGHTED_PARTITION_SHAPES, *with_role, grudges[0], grudges, grudges)
                 options["targets"] = to_explicit_form(rng.choice(choices))
             options["clients"] = rng.random() < 0.2
+
         if name in ("restart", "replace"):
             options["node_interval"] = format_ms(log_uniform(rng, 10, 2000))
         if name == "packet":
@@ -326,19 +330,16 @@ class FaultSampler:
     def _sample_packet_options(self) -> dict[str, Any]:
         """Sample the options of a packet fault: delay, loss, late duplicates, or all three."""
         rng = self._rng
-        delay = self._sample_duration_ms(1, 1000)
-        duplicate_delay = self._sample_duration_ms(1, 3000)
-        effects: list[dict[str, Any]] = [
-            self._sample_delay(delay),
-            self._sample_loss(),
-            {
-                "duplicate": 0.3,
-                "duplicate_delay": format_ms(duplicate_delay),
-                "reorder": rng.choice((0.0, 0.3)),
-            },
-        ]
-        chosen = rng.choice((*[effects[:1]] * 2, effects[1:2], effects[2:], effects))
-        options = {name: value for effect in chosen for name, value in effect.items()}
+        delay_ms = self._sample_duration_ms(1, 1000)
+        duplicate_delay_ms = self._sample_duration_ms(1, 3000)
+        delay = self._sample_delay(delay_ms)
+        loss = self._sample_loss()
+        duplicates: dict[str, Any] = {
+            "duplicate": 0.3,
+            "duplicate_delay": format_ms(duplicate_delay_ms),
+            "reorder": rng.choice((0.0, 0.3)),
+        }
+        options = rng.choice((delay, delay, loss, duplicates, delay | loss | duplicates))
         return {**options, "clients": rng.random() < 0.2}
 
     def _sample_schedule(self) -> dict[str, Any]:
@@ -347,6 +348,7 @@ class FaultSampler:
         duration_ms = self._sample_duration_ms(*self._duration_range_ms)
         mode = rng.choice(("interval", "at") if self._step_cases else ("interval", "at", "trigger"))
         if mode == "at" and self._last_fixed_schedule and rng.random() < 0.6:
+            # Strike soon after the previous periodic fault starts or ends, with the same period.
             start, end, every = self._last_fixed_schedule
             at = rng.choice((start, end)) + log_uniform(rng, 1, max(2, end - start))
             return {
@@ -420,4 +422,7 @@ def _sample_grudge(system: System, rng: Random) -> str | dict[str, list[str]]:
     end = rng.choice((len(nodes), rng.randrange(middle, len(nodes)) + 1))
     left = nodes[:middle]
     right = nodes[middle:end]
-    return dict.fromkeys(left, right) | (dict.fromkeys(right, left) if rng.random() < 0.7 else {})
+    grudge = dict.fromkeys(left, right)
+    if rng.random() < 0.7:
+        grudge |= dict.fromkeys(right, left)
+    return grudge

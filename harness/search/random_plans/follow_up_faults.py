@@ -48,7 +48,8 @@ class FollowUpSampler:
     def __init__(
         self, resolved: ResolvedPlan, rng: Random, reconfigurations: Sequence[ComponentSpec] = ()
     ) -> None:
-        self._system = system = resolved.system
+        system = resolved.system
+        self._system = system
         self._time_limit = resolved.plan.time_limit / MS
         self._rng = rng
         self._leaders = list_leading_roles(system)
@@ -57,8 +58,8 @@ class FollowUpSampler:
         settings = {**resolved.settings, **resolved.plan.overrides}
         timeouts = boundary_values.find_system_durations(resolved.plan, settings)
         self._timeouts = [time / MS for time in timeouts]
-        # The start of the current episode, and the duration of its first fault.
-        self._start = self._outage = 0.0
+        self._start = 0.0  # The start of the current episode.
+        self._outage = 0.0  # The duration of its first fault.
         self._declared = sorted(system.capabilities.tolerated_faults)
         if self._declared:
             names = [name for name in ("membership", *RECONFIGURATIONS) if name in self._declared]
@@ -125,9 +126,11 @@ class FollowUpSampler:
             self._restart_after_return,
             self._depose_leader,
             self._disconnect_clients,
-            *[self._interrupt_reconfiguration] * (2 if self._reconfigurations else 0),
         ]
+        if self._reconfigurations:
+            scenarios += [self._interrupt_reconfiguration] * 2
         rng.shuffle(scenarios)
+
         faults = list[ComponentSpec]()
         self._start = self._sample_start()
         rest = rng.choice((0.5, 1, 1, 3))  # A long rest lets sessions and other timers expire.
@@ -157,9 +160,10 @@ class FollowUpSampler:
         if self._system.managers:
             kind = rng.choice(("kill", "partition", "pause"))
             candidates.append((0.3, self._repeat(kind, ["manager"], (0.05, 3))))
-        for probability in (0.5, 0.3) if self._reconfigurations else ():
-            interval = self._failover * log_uniform(rng, 0.3, 3)
-            candidates.append((probability, self._reconfigure(interval=interval)))
+        if self._reconfigurations:
+            for probability in (0.5, 0.3):
+                interval = self._failover * log_uniform(rng, 0.3, 3)
+                candidates.append((probability, self._reconfigure(interval=interval)))
         return [fault for probability, fault in candidates if rng.random() < probability]
 
     def sample_isolation(self) -> list[ComponentSpec]:
@@ -210,7 +214,8 @@ class FollowUpSampler:
         rng = self._rng
         targets = to_explicit_form(rng.sample(candidates, rng.randint(1, len(candidates))))
         duration = max(1, self._failover * log_uniform(rng, *failovers))
-        gap = self._failover * log_uniform(rng, *((0.7, 3) if kind == "partition" else (2, 7)))
+        gap_in_failovers = (0.7, 3) if kind == "partition" else (2, 7)
+        gap = self._failover * log_uniform(rng, *gap_in_failovers)
         at = self._sample_start(gap)
         times = {"at": at, "duration": duration, "every": duration + gap}
         schedule = {name: format_ms(time) for name, time in times.items()}
@@ -218,7 +223,9 @@ class FollowUpSampler:
 
     def _reconfigure(self, **times: float) -> ComponentSpec:
         fault = self._rng.choice(self._reconfigurations)
-        options = {name: it for name, it in fault.options.items() if name not in SCHEDULE_KEYS}
+        options = {
+            name: value for name, value in fault.options.items() if name not in SCHEDULE_KEYS
+        }
         schedule = {name: format_ms(time) for name, time in times.items()}
         return ComponentSpec(fault.name, options | schedule)
 

@@ -46,6 +46,7 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     current = current.with_changes(driver_options={"max_events": max_events, **plan.driver_options})
     if is_long or plan.ops is not None:
         return current
+
     length = round(estimate_failover_ms(current) * log_uniform(rng, *FAILOVERS_PER_RUN)) * MS
     time_limit = (
         plan.time_limit
@@ -70,6 +71,7 @@ def extend_for_liveness(current: ResolvedPlan, liveness_limit: Nanos) -> Resolve
     )
     stall = round(1.15 * liveness_limit / MS) * MS + 2 * client_timeout
     time_limit = plan.time_limit + lag + stall
+
     growth = time_limit / plan.time_limit
     max_events = round(plan.driver_options["max_events"] * growth)
     rate = plan.resolve_rate(current.workload.rate)

@@ -72,12 +72,14 @@ def sample_declared_fault(
         return ComponentSpec(name, options)
     if name == "transfer":
         return ComponentSpec(name, {"targets": "one"})
+
     candidates = ["one", *list_leading_roles(system)]
     if not limit.replicas_only and name != "membership":
         candidates += rng.sample(system.managers, min(2, len(system.managers)))
     if name not in DISK_LOSSES:
         candidates += ["minority"] if name in ("membership", "partition") else ["majority", "all"]
     targets = to_explicit_form(rng.sample(candidates, rng.randint(1, min(3, len(candidates)))))
+
     if name == "corrupt" and "silent-wipe" in tolerated and rng.random() < 0.5:
         fault = ComponentSpec(name, {"silent_wipe": True})
     elif name in DISK_LOSSES:

@@ -64,7 +64,8 @@ def test_operation_must_succeed_in_some_run(
     for counts in writes:
         by_f = {"read": {"ok": 50}, "write": counts}
         evidence.add(base, make_run_with_data("stats", {"by_f": by_f}))
-    assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"] * is_gap
+    codes = [gap.code for gap in evidence.find_gaps()]
+    assert codes == (["operation-not-tested"] if is_gap else [])
 
 
 @pytest.mark.parametrize(("options", "is_gap"), [({}, True), ({"min_ok_ops": 0}, False)])
@@ -79,7 +80,8 @@ def test_custom_operation_must_succeed_unless_it_is_optional(
     )
     evidence = CampaignEvidence()
     evidence.add(base, make_run_with_data("stats", {"by_f": {"buy": {"fail": 50}}}))
-    assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"] * is_gap
+    codes = [gap.code for gap in evidence.find_gaps()]
+    assert codes == (["operation-not-tested"] if is_gap else [])
 
 
 @pytest.mark.parametrize(
@@ -95,7 +97,7 @@ def test_some_run_must_apply_a_fault(applied: list[int], load: int, is_gap: bool
                 "faults-applied", {"kill": {"scheduled": count, "installed": count}}, load
             ),
         )
-    assert [gap.code for gap in evidence.find_gaps()] == ["faults-not-tested"] * is_gap
+    assert [gap.code for gap in evidence.find_gaps()] == (["faults-not-tested"] if is_gap else [])
 
 
 @pytest.mark.parametrize(("named", "is_gap"), [("pause", True), ("kill", False)])
@@ -104,4 +106,4 @@ def test_faults_of_the_base_plan_must_be_applied_in_some_run(named: str, is_gap:
     data = {"kill": {"scheduled": 1, "installed": 1}, "pause 2": {"scheduled": 10, "installed": 0}}
     evidence = CampaignEvidence()
     evidence.add(base, make_run_with_data("faults-applied", data))
-    assert [gap.code for gap in evidence.find_gaps()] == ["faults-not-tested"] * is_gap
+    assert [gap.code for gap in evidence.find_gaps()] == (["faults-not-tested"] if is_gap else [])

@@ -168,7 +168,8 @@ def test_concurrent_campaigns_lose_no_updates(tmp_path: Path) -> None:
     for _ in range(2):  # The two campaigns save alternately.
         save_failures({LOST: first}, tmp_path)
         save_failures({LOST: second, STALE: make_failed_runs()}, tmp_path)
-        first.runs, second.runs = first.runs * 2, second.runs * 2
+        first.runs = first.runs * 2
+        second.runs = second.runs * 2
     known = json.loads((tmp_path / FAILURES_FILE).read_text())
     assert known[LOST]["count"] == 4
     assert known[LOST]["examples"][0]["plan"] == "one/8/plan.yaml"

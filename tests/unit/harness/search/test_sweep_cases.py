@@ -26,15 +26,19 @@ def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:
     tracker = StepTracker({}, reports.append)
     tracker.start_recording([])
     for writes in operations:
-        requests = [(("clients", "api"), "POST /"), *((("api", "db"), it) for it in writes)]
+        requests = [(("clients", "api"), "POST /"), *((("api", "db"), write) for write in writes)]
         for link, text in requests:
             tracker.observe(StepOccurrence(link, Request(text, StepKind.WRITE), ""), lambda: 0)
-    events = [replace(it, time=i * MS) for i, it in enumerate(reports) if isinstance(it, StepEvent)]
+    events = [
+        replace(report, time=i * MS)
+        for i, report in enumerate(reports)
+        if isinstance(report, StepEvent)
+    ]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     return [
-        (it.fault.step.request, it.fault.occurrence, it.site)
-        for it in (case.faults[0] for case in cases)
-        if it.fault.effect is StepEffect.CRASH_BEFORE
+        (placed.fault.step.request, placed.fault.occurrence, placed.site)
+        for placed in (case.faults[0] for case in cases)
+        if placed.fault.effect is StepEffect.CRASH_BEFORE
     ]
 
 
@@ -50,7 +54,7 @@ def test_second_call_inside_a_transaction_gets_only_errors_and_a_reset() -> None
     events = [first, replace(first, occurrence=2, repetition=2)]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     faults = [case.faults[0].fault for case in cases]
-    assert [it.error for it in faults if it.occurrence == 2] == ["deadlock", ""]
+    assert [fault.error for fault in faults if fault.occurrence == 2] == ["deadlock", ""]
 
 
 def test_occasional_repetition_gets_no_fault() -> None:
@@ -94,7 +98,7 @@ def test_second_occurrence_is_hit_unless_only_the_first_is_during_the_workload(
     ]
     cases = list_cases(events, SweepTargets({}, has_disks=False), 3 * SECOND, depth=1)
     faults = [case.faults[0].fault for case in cases]
-    assert {it.occurrence for it in faults if not it.effect.is_lasting} == {occurrence}
+    assert {fault.occurrence for fault in faults if not fault.effect.is_lasting} == {occurrence}
 
 
 @pytest.mark.parametrize(
@@ -107,7 +111,7 @@ def test_faults_that_test_pools_and_recovery_hit_a_late_occurrence(
     insert = replace(insert, errors=("read-only",), is_from_child=True)
     events = [replace(insert, occurrence=2**i, time=at * SECOND) for i, at in enumerate(times_s)]
     cases = list_cases(events, SweepTargets({}, has_disks=False), 3 * SECOND, depth=1)
-    hit = {it.effect: it.occurrence for it in (case.faults[0].fault for case in cases)}
+    hit = {fault.effect: fault.occurrence for fault in (case.faults[0].fault for case in cases)}
     effects = StepEffect.OUTAGE, StepEffect.ERROR, StepEffect.CRASH_PROCESS
     assert {hit[effect] for effect in effects} == {occurrence}
 
@@ -137,7 +141,7 @@ def test_connection_is_lost_first_where_a_worker_waits_and_once_per_kind(waiting
 
     cases = list_cases(connection.affected, SweepTargets({"api": ""}, False), SECOND, depth=1)
     faults = [case.faults[0].fault for case in cases]
-    outages = [it.step.request for it in faults if it.effect is StepEffect.OUTAGE]
+    outages = [fault.step.request for fault in faults if fault.effect is StepEffect.OUTAGE]
     assert outages == [waiting, "INCR a", "GET c"]
 
 
@@ -160,11 +164,11 @@ def test_write_is_either_repeated_or_noted(
     for number in range(1, 9):
         request = Request(label, StepKind.WRITE, is_repeatable=number in repeatable)
         tracker.observe(StepOccurrence(("clients", "api"), request, ""), lambda: 0)
-    events = [it for it in reports if isinstance(it, StepEvent)]
+    events = [report for report in reports if isinstance(report, StepEvent)]
 
     faults = [case.faults[0] for case in list_cases(events, targets, SECOND, depth=1)]
-    specs = [it.to_spec().options for it in faults if it.fault.effect.is_repeat]
-    assert [it["only_repeatable"] for it in specs] == [True, True] * is_repeated
+    specs = [placed.to_spec().options for placed in faults if placed.fault.effect.is_repeat]
+    assert [spec["only_repeatable"] for spec in specs] == ([True, True] if is_repeated else [])
     assert bool(describe_unrepeated_writes(events, targets)) != is_repeated
 
 
@@ -178,7 +182,10 @@ def test_connection_effect_is_tried_once_for_each_pool() -> None:
     ]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     faults = [case.faults[0].fault for case in cases]
-    assert [it.step.request for it in faults if it.effect == "fragment-reply"] == ["SET a", "DEL c"]
+    assert [fault.step.request for fault in faults if fault.effect == "fragment-reply"] == [
+        "SET a",
+        "DEL c",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> N
         faults = [*sampler.sample_network(), *sampler.sample_episodes()]
         assert is_runnable(replace(plan, nemesis=tuple(faults))), faults
         kinds |= {"late duplicates" for fault in faults if "duplicate" in fault.options}
-        for first, second in pairwise(it.options for it in faults if it.name != "packet"):
+        for first, second in pairwise(fault.options for fault in faults if fault.name != "packet"):
             if "trigger" in second:
                 kinds.add("triggered")
                 assert second["not_before"] == first["at"]
@@ -39,7 +39,11 @@ def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None
     plan = load_plan({"system": system, "workload": "register", "time_limit": "6s"})
     faults = FollowUpSampler(ResolvedPlan(plan), Random(0)).sample_episodes()
     at_nodes = [fault.options for fault in faults if "links" not in fault.options]
-    assert 0.17 * SECOND <= max(parse_duration(it["duration"]) for it in at_nodes) <= 0.5 * SECOND
+    assert (
+        0.17 * SECOND
+        <= max(parse_duration(options["duration"]) for options in at_nodes)
+        <= 0.5 * SECOND
+    )
 
 
 @pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])

@@ -145,7 +145,9 @@ def test_most_runs_are_small_and_all_are_bounded_and_varied() -> None:
     assert sum(plan.concurrency <= 4 for plan in plans) >= 5
     faults = [(plan, fault.options) for plan in plans for fault in plan.nemesis]
     assert sum("clients" in str(options.get("links")) for _, options in faults) >= 10
-    duplicated = [plan for plan, it in faults if "duplicate" in it and it.get("clients", True)]
+    duplicated = [
+        plan for plan, options in faults if "duplicate" in options and options.get("clients", True)
+    ]
     assert duplicated
     assert any(fault.name == "membership" for plan in duplicated for fault in plan.nemesis)
     kills = [fault.options for plan in plans for fault in plan.nemesis if fault.name == "kill"]
