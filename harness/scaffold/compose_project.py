@@ -61,7 +61,11 @@ class ComposeProject(Struct, frozen=True):
     @property
     def services(self) -> dict[str, ServiceConfig]:
         """The services that `docker compose up` starts."""
-        return {name: it for name, it in self.model.services.items() if count_replicas(it)}
+        return {
+            name: service
+            for name, service in self.model.services.items()
+            if count_replicas(service)
+        }
 
     def find_isolation_problems(self) -> dict[str, str]:
         """Return the services that cannot be isolated, each with a reason."""
@@ -84,7 +88,9 @@ class ComposeProject(Struct, frozen=True):
         check = service.get("healthcheck") or {}
         variables = get_environment(service)
         command = re.sub(
-            r"\$\$\{?(\w+)\}?", lambda it: variables.get(it[1], ""), " ".join(check.get("test", ()))
+            r"\$\$\{?(\w+)\}?",
+            lambda match: variables.get(match[1], ""),
+            " ".join(check.get("test", ())),
         )
         url = _LOCAL_URL.search(command)
         if check.get("disable") or not url or not re.search("http|curl|wget", command):
@@ -120,6 +126,7 @@ def read_compose_project(files: Sequence[str], profiles: Sequence[str]) -> Compo
 
 
 def _find_first(directory: Path, names: Sequence[str]) -> list[str]:
+    """Return a list with the path of the first of these files that exists, or an empty list."""
     return [str(directory / name) for name in names if os.path.isfile(directory / name)][:1]
 
 

@@ -37,20 +37,25 @@ class ContainerDraft:
         self.project = project
         self._excluded = project.find_isolation_problems()
         self._included = [name for name in project.services if name not in self._excluded]
-        if errors := [
-            f"{project.options.compose[0]}: {name} cannot be isolated: {problem}. "
-            f"It is not left out, because {need}. {INCLUSION_HINT}. "
-            "To test the rest without it, give it `scale: 0` there"
-            for name, problem in self._excluded.items()
-            if (need := next(self._list_needs(name), ""))
-        ]:
-            raise UserError("\n".join(errors))
+        self._require_harmless_exclusions()
+
         self.notes = [f"Left out {name}: {problem}." for name, problem in self._excluded.items()]
-        self._external = {it: _replace_external(project, it) for it in self._included}
+        self._external = {name: _replace_external(project, name) for name in self._included}
         self._additions: dict[str, dict[str, Any]] = {name: {} for name in self._included}
         self._services: dict[str, ServiceSummary] = {}
         self._node_count = 0
         self.entry = ""
+
+    def _require_harmless_exclusions(self) -> None:
+        errors = [
+            f"{self.project.options.compose[0]}: {name} cannot be isolated: {problem}. "
+            f"It is not left out, because {need}. {INCLUSION_HINT}. "
+            "To test the rest without it, give it `scale: 0` there"
+            for name, problem in self._excluded.items()
+            if (need := next(self._list_needs(name), ""))
+        ]
+        if errors:
+            raise UserError("\n".join(errors))
 
     def _list_needs(self, name: str) -> Iterator[str]:
         """Yield the reasons why a test without a service would be meaningless."""
@@ -72,12 +77,15 @@ class ContainerDraft:
     ) -> None:
         """Record what the services did, and determine the entry. Raises UserError."""
         project = self.project
-        observed = {name: it for name, it in observed.items() if name in self._additions}
+        observed = {name: seen for name, seen in observed.items() if name in self._additions}
         jobs = [
-            name for name, it in observed.items() if it.has_exited and not project.is_looping(name)
+            name
+            for name, seen in observed.items()
+            if seen.has_exited and not project.is_looping(name)
         ]
-        groups = group_services([it for it in observed if it not in jobs], project.model)
+        groups = group_services([name for name in observed if name not in jobs], project.model)
         self.entry, entry_port = choose_entry(project, observed, groups, choice)
+
         for name in jobs:
             self._additions[name]["oneshot"] = True
         for name, group in groups.items():
@@ -87,11 +95,17 @@ class ContainerDraft:
                     seen, port=entry_port, protocol=seen.http_ports[entry_port], login={}
                 )
             self._add_service(name, group, seen)
-        for group in self._services:  # The additions to a member would replace those to its group.
+
+        # The additions to a member replace those to its group, so only identical ones are merged.
+        for group in self._services:
             members = [name for name in groups if groups[name] == group]
-            first = self._additions[members[0]]
-            if all(self._additions[it] == first and not self._external[it] for it in members):
-                self._additions |= {**{it: {} for it in members}, group: first}
+            shared = self._additions[members[0]]
+            if all(
+                self._additions[name] == shared and not self._external[name] for name in members
+            ):
+                for name in members:
+                    self._additions[name] = {}
+                self._additions[group] = shared
 
     def _add_service(self, name: str, group: str, seen: ObservedService) -> None:
         """Add the keys in which a running service differs from what the file implies."""
@@ -107,6 +121,7 @@ class ContainerDraft:
             self.notes.append(f"No login in the project works for {name}: set its `url`.")
         if seen.protocol == "etcd" and group == self.entry:
             keys["etcd"] = {}
+
         probe = self.project.find_http_probe(name)
         path = probe.path if probe and probe.port == seen.port else ""
         server = "" if seen.protocol in HTTP_PROTOCOLS else seen.protocol
@@ -119,7 +134,7 @@ class ContainerDraft:
         yield from (f"Used {file}, because there is no .env." for file in options.env_file)
         if options.variables:
             yield f"Took {', '.join(options.variables)} from your shell, or used stand-ins."
-        for variable in sorted({it for names in self._external.values() for it in names}):
+        for variable in sorted({name for names in self._external.values() for name in names}):
             yield f"Replaced {variable}, which points outside the project, with a blocked address."
 
     def format_system(self) -> list[str]:
@@ -148,7 +163,7 @@ class ContainerDraft:
 def _format_sources(project: ComposeProject) -> Iterator[str]:
     options = project.options
     files = list(options.compose)
-    yield f"compose: {format_flow(files if files[1:] else files[0])}"
+    yield f"compose: {format_flow(files if len(files) > 1 else files[0])}"
     if options.profiles:
         yield f"profiles: {format_flow(list(options.profiles))}"
     if options.env_file:
@@ -168,6 +183,7 @@ def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
 
 
 def _replace_external(project: ComposeProject, name: str) -> dict[str, str]:
+    """Return a blocked address for each variable of a service that points outside the project."""
     groups = group_services(project.services, project.model)
     hosts = isolation.list_host_names(project.model) | set(groups.values())
     return {

@@ -57,20 +57,28 @@ def find_credentials(
 
     `endpoints` are all those of the document, among which there may be one for logging in.
     """
-    schemes = {name: document.resolve(it) for name, it in document.security_schemes.items()}
+    schemes = {name: document.resolve(scheme) for name, scheme in document.security_schemes.items()}
     counts = Counter(
-        names for it in enabled for names in it.security if names and set(names) <= schemes.keys()
+        names
+        for endpoint in enabled
+        for names in endpoint.security
+        if names and set(names) <= schemes.keys()
     )
     chosen = min(
         counts,
         key=lambda names: (-counts[names], len(names), _rank_scheme(schemes[names[0]])),
         default=(),
     )
+
     credentials = PlanCredentials()
     for name in chosen:
         _add_scheme(credentials, name, schemes[name], endpoints)
     if not schemes:  # A login operation shows that the server needs credentials all the same.
-        logins = [it for it in endpoints if re.search("(log|sign)-?in", it.path, re.IGNORECASE)]
+        logins = [
+            endpoint
+            for endpoint in endpoints
+            if re.search("(log|sign)-?in", endpoint.path, re.IGNORECASE)
+        ]
         if _add_login(credentials, logins, needs_token=True):
             credentials.headers["Authorization"] = "Bearer {login.token}"
         else:
@@ -104,6 +112,7 @@ def _add_scheme(
     scheme: Mapping[str, Any],
     endpoints: Sequence[Endpoint],
 ) -> None:
+    """Add the headers, variables or login step that one security scheme requires."""
     kind = str(scheme.get("scheme") or scheme.get("type")).lower()
     if description := scheme.get("description"):
         credentials.notes.append(f"Security scheme {name}: {description}")
@@ -116,7 +125,9 @@ def _add_scheme(
         credentials.notes.append(f"The security scheme {name} needs a workload in Python.")
     elif (url := _find_token_url(scheme)) and not re.match(r"\w*:?//", url):
         path = "/" + urlsplit(url).path.lstrip("./")
-        base_path = next((it.base_path for it in endpoints if it.path == path), "")
+        base_path = next(
+            (endpoint.base_path for endpoint in endpoints if endpoint.path == path), ""
+        )
         form = {"grant_type": "password"} | _add_login_blanks(credentials, "username", "password")
         capture = {"token": "access_token"}
         credentials.login = {"post": base_path + quote(path), "form": form, "capture": capture}
@@ -157,6 +168,7 @@ def _add_login(
             continue
         if not (body := endpoint.body):
             continue
+
         fields = {to_snake_case(name): name for name in body.schema["properties"]}
         users = [name for snake_name, name in fields.items() if _USER_FIELD.search(snake_name)]
         users.sort(key=lambda name: name not in body.schema["required"])

@@ -105,6 +105,7 @@ class _SourceFile:
             value = dict(value.entries)
         elif isinstance(value, yaml.SequenceNode):
             value = value.value
+
         if isinstance(value, dict):
             return {key: self._convert(item, (*keys, key)) for key, item in value.items()}
         if isinstance(value, list):
@@ -140,11 +141,11 @@ class _SourceFile:
         line = 0
         for key in keys:
             if isinstance(node, yaml.MappingNode):
-                entry = next((it for it in reversed(node.value) if it[0].value == key), None)
-                if entry is None:
+                entries = [(name, value) for name, value in node.value if name.value == key]
+                if not entries:
                     break
-                line = entry[0].start_mark.line
-                node = entry[1]
+                key_node, node = entries[-1]  # Of duplicate keys, the last one counts.
+                line = key_node.start_mark.line
             elif isinstance(node, yaml.SequenceNode) and isinstance(key, int):
                 node = node.value[key]
                 line = node.start_mark.line
@@ -238,9 +239,12 @@ class OpenApiDocument:
         """
         for file in self._files:
             yield from (file.error_at(keys, message) for keys, message in file.mistakes)
+
         owners: dict[KeyPath, Any] = {(): self.data}
         for path, item in self.data["paths"].items():
-            owners |= {("paths", path, method): it for method, it in as_mapping(item).items()}
+            owners |= {
+                ("paths", path, method): operation for method, operation in as_mapping(item).items()
+            }
         known = set(self.security_schemes)
         for keys, owner in owners.items():
             for index, requirement in enumerate(as_list(as_mapping(owner).get("security"))):
@@ -284,7 +288,8 @@ class OpenApiDocument:
         """Return the target of a reference, reading its file if that is a local one."""
         try:
             uri = urljoin(reference.file.uri, reference)
-            url, file_uri = urlsplit(uri), uri.partition("#")[0]
+            url = urlsplit(uri)
+            file_uri = uri.partition("#")[0]
             if url.scheme != "file" or url.netloc:
                 message = (
                     f"{reference!r} is remote, and Weaklink does not download references. Save it "

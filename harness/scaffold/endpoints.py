@@ -94,7 +94,9 @@ def read_endpoints(document: OpenApiDocument) -> tuple[list[Endpoint], list[Inva
     endpoints = []
     errors = []
     for path, raw_item in document.data["paths"].items():
-        for method in METHODS if not path.startswith("x-") else ():
+        if path.startswith("x-"):  # An extension, not a path.
+            continue
+        for method in METHODS:
             try:
                 item = document.resolve(raw_item)
                 if not isinstance(raw_item, Mapping | None):
@@ -117,14 +119,15 @@ def _read_endpoint(
     declared = map(
         document.resolve, [*as_list(item.get("parameters")), *as_list(operation.get("parameters"))]
     )
-    parameters = {(str(it.get("name")), str(it.get("in"))): it for it in declared}
+    parameters = {
+        (str(parameter.get("name")), str(parameter.get("in"))): parameter for parameter in declared
+    }
+
     responses = sorted(as_mapping(operation.get("responses")).items())
-    successes = [document.resolve(it) for status, it in responses if status.startswith("2")]
-    schemas = [
-        it.get("schema") or _select_media(as_mapping(it.get("content")))[2].get("schema")
-        for it in successes
-    ]
-    response = flatten_schema(document, next(filter(None, schemas), None))
+    successes = [document.resolve(raw) for status, raw in responses if status.startswith("2")]
+    schemas = filter(None, map(_find_response_schema, successes))
+    response = flatten_schema(document, next(schemas, None))
+
     servers = operation.get("servers") or item.get("servers") or document.data.get("servers")
     security = as_list(operation.get("security", document.data.get("security")))
     return Endpoint(
@@ -145,11 +148,20 @@ def _read_endpoint(
         response=response,
         response_fields=list_fields(document, response),
         has_location=any(
-            name.lower() == "location" for it in successes for name in as_mapping(it.get("headers"))
+            name.lower() == "location"
+            for success in successes
+            for name in as_mapping(success.get("headers"))
         ),
         security=[tuple(as_mapping(requirement)) for requirement in security],
         is_deprecated=operation.get("deprecated") is True,
     )
+
+
+def _find_response_schema(response: Mapping[str, Any]) -> Any:
+    if schema := response.get("schema"):  # Swagger 2.0.
+        return schema
+    _, _, media = _select_media(as_mapping(response.get("content")))
+    return media.get("schema")
 
 
 def _find_base_path(servers: Sequence[Any], swagger_base_path: Any) -> str:
@@ -183,14 +195,19 @@ def _read_body(
     content = as_mapping(document.resolve(operation.get("requestBody")).get("content"))
     # Swagger 2.0 describes a body as parameters.
     consumes = list(map(str, as_list(operation.get("consumes", document.data.get("consumes")))))
-    if body := next((it for it in parameters if it.get("in") == "body"), None):
+    body = next((parameter for parameter in parameters if parameter.get("in") == "body"), None)
+    fields = {
+        str(field.get("name")): field for field in parameters if field.get("in") == "formData"
+    }
+    if body:
         content = dict.fromkeys(consumes or ["application/json"], body)
-    elif fields := {str(it.get("name")): it for it in parameters if it.get("in") == "formData"}:
+    elif fields:
         required = [name for name, field in fields.items() if field.get("required")]
         media = {"schema": {"properties": fields, "required": required}}
-        content = {next((it for it in sorted(consumes) if "form" in it), _FORM): media}
+        content = {next((name for name in sorted(consumes) if "form" in name), _FORM): media}
     if not content:
         return None
+
     key, media_type, selected = _select_media(content)
     schema = flatten_schema(document, selected.get("schema"))
     return EndpointBody(key, media_type, schema, _find_example(document, selected))
@@ -238,6 +255,7 @@ def build_request(
         if parameter.location in values and parameter.is_required and not is_set_elsewhere:
             value = generator.generate(parameter.name, parameter.schema, depth=1)
             values[parameter.location][parameter.name] = _format_parameter(value)
+
     url = PATH_PARAMETER.sub(
         lambda match: path_values.get(match[1]) or find_path_value(endpoint, match[1]),
         endpoint.path,
@@ -245,9 +263,12 @@ def build_request(
     query = "&".join(
         f"{quote(name)}={quote(value, safe='{}')}" for name, value in values["query"].items()
     )
-    separator = "&" if "?" in url else "?"
-    request: Request = {endpoint.method: endpoint.base_path + url + (query and separator + query)}
+    if query:
+        separator = "&" if "?" in url else "?"
+        url += separator + query
+    request: Request = {endpoint.method: endpoint.base_path + url}
     headers = values["header"]
+
     if body := endpoint.body:
         if body.key == "text":
             request["text"] = "text{unique}"
@@ -266,7 +287,9 @@ def find_path_value(endpoint: Endpoint, name: str) -> str:
 
     An example is not used, because it names a record that a new system does not have.
     """
-    schema = next((it.schema for it in endpoint.parameters if it.name == name), {})
+    schema = next(
+        (parameter.schema for parameter in endpoint.parameters if parameter.name == name), {}
+    )
     values = find_documented_values({**schema, "example": None, "examples": None})
     return quote(_format_parameter(next(values, BLANK))) or BLANK
 

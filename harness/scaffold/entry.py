@@ -33,31 +33,23 @@ def choose_entry(
     Raises:
         UserError: If the choice is necessary but missing, or nothing listens there.
     """
-    published = list[ProjectEntry]()
-    listening = list[ProjectEntry]()
-    for group in dict.fromkeys(groups.values()):
-        name = next(it for it in groups if groups[it] == group)
-        seen = observed[name]
-        targets = [it["target"] for it in project.services[name].get("ports", ())]
-        ports = [it for it in seen.http_ports if it in targets]
-        plain = [it for it in ports if seen.http_ports[it] == "http"]
-        published += (ProjectEntry(group, it) for it in plain or ports)
-        listening += (
-            ProjectEntry(group, it) for it in dict.fromkeys((*seen.http_ports, seen.port)) if it
-        )
+    published, listening = _list_entries(project, observed, groups)
+
     file = project.options.compose[0]
     candidates = published or listening
     doubts = list(_describe_missing_candidates(project, observed))
     if not candidates:
         raise UserError("\n".join([f"{file}: no service accepts connections", *doubts]))
-    if not (choice and isinstance(choice, str)):
+
+    if not (choice and isinstance(choice, str)):  # No --entry was given. A function asks the user.
         if len(candidates) == 1 and not doubts:
             return candidates[0]
         question = "\n".join([*doubts, "Which service receives the clients' requests?"])
         if isinstance(choice, str):
-            options = "".join(f"\n  --entry {it}" for it in candidates)
+            options = "".join(f"\n  --entry {candidate}" for candidate in candidates)
             raise UserError(f"{file}: {question} Add one of these options after the file:{options}")
         choice = choice(question, list(map(str, candidates)))
+
     name, _, port = choice.partition(":")
     for entry in (*published, *listening):
         if entry.service == groups.get(name, name) and port in ("", str(entry.port)):
@@ -65,12 +57,33 @@ def choose_entry(
     raise UserError(f"--entry {choice}: expected one of {', '.join(map(str, listening))}")
 
 
+def _list_entries(
+    project: ComposeProject, observed: Mapping[str, ObservedService], groups: Mapping[str, str]
+) -> tuple[list[ProjectEntry], list[ProjectEntry]]:
+    """Return the published HTTP ports, preferring those without TLS, and all listening ports."""
+    published: list[ProjectEntry] = []
+    listening: list[ProjectEntry] = []
+    for group in dict.fromkeys(groups.values()):
+        first_member = next(name for name in groups if groups[name] == group)
+        seen = observed[first_member]
+        targets = [mapping["target"] for mapping in project.services[first_member].get("ports", ())]
+        http_ports = [port for port in seen.http_ports if port in targets]
+        plain_ports = [port for port in http_ports if seen.http_ports[port] == "http"]
+        published += [ProjectEntry(group, port) for port in plain_ports or http_ports]
+
+        open_ports = dict.fromkeys((*seen.http_ports, seen.port))
+        listening += [ProjectEntry(group, port) for port in open_ports if port]
+    return published, listening
+
+
 def _describe_missing_candidates(
     project: ComposeProject, observed: Mapping[str, ObservedService]
 ) -> Iterator[str]:
     """Describe each service that publishes a port, but could not be asked for its protocol."""
     problems = project.find_isolation_problems()
-    for name in (name for name, it in project.services.items() if it.get("ports")):
+    for name, service in project.services.items():
+        if not service.get("ports"):
+            continue
         if name in problems:
             yield f"{name} publishes a port, but is left out: {problems[name]}. {INCLUSION_HINT}."
         elif name in observed and not observed[name].port:

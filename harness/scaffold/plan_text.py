@@ -110,16 +110,17 @@ def format_api_plan(
         header += format_comment(f"{BLANK}: {name} is {description}", width=1000)
     header += [line for note in credentials.notes for line in format_comment(note)]
     header += [f"title: {format_flow(' '.join(title.split()).replace('${', '$${'))}", ""]
+
     workload = ["workload:"]
     if credentials.login:
         workload += ["  login:", *indent_lines(format_entries(credentials.login), 4)]
     workload += ["  operations:"]
-    workload += indent_lines(
-        _format_operations([it for it in operations if it.is_enabled], credentials), 4
-    )
-    disabled = [it for it in operations if not it.is_enabled]
+    enabled = [operation for operation in operations if operation.is_enabled]
+    workload += indent_lines(_format_operations(enabled, credentials), 4)
+    disabled = [operation for operation in operations if not operation.is_enabled]
     if disabled:
         workload += ["", "    # More operations are listed at the end of this file."]
+
     sections = [
         "\n".join(header),
         _format_services(command),
@@ -183,13 +184,13 @@ def _format_operations(
 def _format_properties(
     properties: Sequence[PropertyDraft], credentials: PlanCredentials
 ) -> Iterator[str]:
-    if any(it.is_enabled for it in properties):
+    if any(draft.is_enabled for draft in properties):
         yield "properties:  # see docs/reference/properties.md"
     else:
         yield f"# {BLANK}: add a property. Without one, the plan cannot detect a lost write."
         yield "# The document has no resource that can be created with example values and read."
         yield "# properties:  # see docs/reference/properties.md"
-    for draft in sorted(properties, key=lambda it: not it.is_enabled):
+    for draft in sorted(properties, key=lambda draft: not draft.is_enabled):
         query = credentials.authenticate(draft.query)
         if draft.is_enabled:
             yield from indent_lines(format_comment(draft.note), 2)

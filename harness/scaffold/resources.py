@@ -66,6 +66,7 @@ class _Resource(Struct, frozen=True):
         ancestry: The placeholders for the parameters in that path, followed by the one for the
             identifier of a created record if there is one.
         dependencies: The routes of the resources that must exist first.
+        operations: The operation that creates a record, and then the one that reads it.
     """
 
     route: str
@@ -90,39 +91,73 @@ def draft_workload(
     finder = _ResourceFinder(document, endpoints)
     resources = finder.find_resources()
     complete = [
-        it
-        for it in resources
-        if not any(has_blank(op.request) for op in it.operations)
-        and not intent.manages_credentials(it.operations[0].endpoint)
+        resource
+        for resource in resources
+        if not any(has_blank(op.request) for op in resource.operations)
+        and not intent.manages_credentials(resource.operations[0].endpoint)
     ]
     enabled = _select_routes(list(filter(_is_well_specified, complete))) or _select_routes(complete)
+
     operations = [
-        replace(it, is_enabled=resource.route in enabled)
+        replace(operation, is_enabled=resource.route in enabled)
         for resource in resources
-        for it in resource.operations
+        for operation in resource.operations
     ]
-    used = {(it.endpoint.method, it.endpoint.path) for it in operations}
-    remaining = 0 if enabled else MAX_ENABLED_RESOURCES
-    for endpoint in sorted(endpoints, key=lambda it: not enabled and it.method != "post"):
-        if (endpoint.method, endpoint.path) not in used:
-            request = finder.build_request(endpoint)
-            is_enabled = (
-                remaining > 0
-                and intent.is_routine(endpoint)
-                and not (endpoint.path_parameters or has_blank(request))
-                and not any(f"{{{it.operations[0].name}." in str(request) for it in resources)
-            )
-            remaining -= is_enabled
-            name = finder.claim_name(f"{endpoint.method}_{_describe_path(endpoint.path)}")
-            operations.append(OperationDraft(name, endpoint, request, is_enabled))
-    if not any(it.is_enabled for it in operations):  # A plan needs an operation.
-        harmless = [i for i, it in enumerate(operations) if not intent.is_destructive(it.endpoint)]
-        if not harmless:
-            message = "every operation may delete data or stop the server; omit --openapi"
-            raise document.error_at(("paths",), f"{message} to get a template")
-        operations[harmless[0]] = replace(operations[harmless[0]], is_enabled=True)
-    properties = [replace(it.property, is_enabled=it.route in enabled) for it in resources]
+    operations += _draft_other_operations(finder, endpoints, resources, needs_fallback=not enabled)
+    if not any(operation.is_enabled for operation in operations):  # A plan needs an operation.
+        _enable_first_harmless(operations, document)
+
+    properties = [
+        replace(resource.property, is_enabled=resource.route in enabled) for resource in resources
+    ]
     return operations, properties
+
+
+def _draft_other_operations(
+    finder: _ResourceFinder,
+    endpoints: Sequence[Endpoint],
+    resources: Sequence[_Resource],
+    *,
+    needs_fallback: bool,
+) -> Iterator[OperationDraft]:
+    """Yield an operation for each endpoint that belongs to no resource.
+
+    With `needs_fallback`, the first few that need no existing record are enabled, POSTs first.
+    """
+    used = {
+        (operation.endpoint.method, operation.endpoint.path)
+        for resource in resources
+        for operation in resource.operations
+    }
+    placeholder_prefixes = [f"{{{resource.operations[0].name}." for resource in resources]
+    remaining = 0
+    if needs_fallback:
+        remaining = MAX_ENABLED_RESOURCES
+        endpoints = sorted(endpoints, key=lambda endpoint: endpoint.method != "post")
+
+    for endpoint in endpoints:
+        if (endpoint.method, endpoint.path) in used:
+            continue
+        request = finder.build_request(endpoint)
+        is_enabled = (
+            remaining > 0
+            and intent.is_routine(endpoint)
+            and not (endpoint.path_parameters or has_blank(request))
+            and not any(prefix in str(request) for prefix in placeholder_prefixes)
+        )
+        if is_enabled:
+            remaining -= 1
+        name = finder.claim_name(f"{endpoint.method}_{_describe_path(endpoint.path)}")
+        yield OperationDraft(name, endpoint, request, is_enabled)
+
+
+def _enable_first_harmless(operations: list[OperationDraft], document: OpenApiDocument) -> None:
+    for index, operation in enumerate(operations):
+        if not intent.is_destructive(operation.endpoint):
+            operations[index] = replace(operation, is_enabled=True)
+            return
+    message = "every operation may delete data or stop the server; omit --openapi"
+    raise document.error_at(("paths",), f"{message} to get a template")
 
 
 def has_blank(request: Request) -> bool:
@@ -164,7 +199,9 @@ class _ResourceFinder:
     def __init__(self, document: OpenApiDocument, endpoints: Sequence[Endpoint]) -> None:
         self._document = document
         self._endpoints = {
-            (it.method, _to_route(it.path)): it for it in endpoints if not it.is_deprecated
+            (endpoint.method, _to_route(endpoint.path)): endpoint
+            for endpoint in endpoints
+            if not endpoint.is_deprecated
         }
         self._resources: dict[str, _Resource] = {}
         self._names: set[str] = set()
@@ -180,13 +217,16 @@ class _ResourceFinder:
                 if resource and (allows_blanks or not has_blank(resource.operations[0].request)):
                     self._resources[route] = resource
                 else:
-                    self._names = names
+                    self._names = names  # Release the names that the draft has claimed.
         return list(self._resources.values())
 
     def claim_name(self, name: str) -> str:
         """Return `name`, with a number appended if another operation already has it."""
-        candidates = (f"{name}_{n}" if n > 1 else name for n in range(1, len(self._names) + 2))
-        chosen = next(candidate for candidate in candidates if candidate not in self._names)
+        chosen = name
+        number = 1
+        while chosen in self._names:
+            number += 1
+            chosen = f"{name}_{number}"
         self._names.add(chosen)
         return chosen
 
@@ -209,9 +249,11 @@ class _ResourceFinder:
     def _find_parent(self, route: str) -> _Resource | None:
         """Return the innermost resource that has an item in `route`."""
         parents = (
-            it for it in self._resources.values() if f"{route}/".startswith(f"{it.route}/{{}}/")
+            resource
+            for resource in self._resources.values()
+            if f"{route}/".startswith(f"{resource.route}/{{}}/")
         )
-        return max(parents, key=lambda it: len(it.route), default=None)
+        return max(parents, key=lambda parent: len(parent.route), default=None)
 
     def _draft_resource(self, route: str) -> _Resource | None:
         """Return the resource at a collection's route, if it can be both created and read."""
@@ -220,17 +262,18 @@ class _ResourceFinder:
         listing = self._endpoints.get(("get", route))
         keys = [("post", route + suffix) for suffix in ("", "/create", "/add", "/new")]
         # In `/fields/{table}`, which returns a list, the parameter names a parent.
-        keys += [("put", item), ("post", item)] if read and not intent.returns_list(read) else []
-        creates = [
-            self._endpoints[key]
-            for key in keys
-            if key in self._endpoints
-            and intent.can_create(self._endpoints[key], is_item=key[1] == item)
-        ]
+        if read and not intent.returns_list(read):
+            keys += [("put", item), ("post", item)]
+        creates = []
+        for method, target in keys:
+            endpoint = self._endpoints.get((method, target))
+            if endpoint and intent.can_create(endpoint, is_item=target == item):
+                creates.append(endpoint)
         first = creates[0] if creates else None
         if first and first.response["type"] in ("", "array") and not first.has_location:
             # The response is undescribed or is that of a batch, so let the client choose the ID.
-            creates.sort(key=lambda it: _to_route(it.path) != item)
+            creates.sort(key=lambda create: _to_route(create.path) != item)
+
         for create in creates:
             names = set(self._names)
             try:
@@ -244,25 +287,34 @@ class _ResourceFinder:
     def _draft_with_create(
         self, route: str, create: Endpoint, read: Endpoint | None, listing: Endpoint | None
     ) -> _Resource | None:
+        """Draft a resource whose records `create` adds, or return None if they cannot be found.
+
+        A record is looked up with `read` if its identifier is known, and otherwise in `listing`.
+        """
         segment = route.replace("/{}", "").rpartition("/")[2]
         noun = _to_singular(to_snake_case(segment)) or "root"
         name = self.claim_name(f"create_{noun}")
         parent = self._find_parent(route)
+
         # The new record remembers its parents, so that one operation provides a whole path.
         inherited = parent.ancestry if parent else ()
         aliases = [f"parent{depth}" for depth in range(1, len(inherited) + 1)]
         pairs = list(zip(aliases, inherited, strict=True))
         path_values = [template.replace("{", f"{{{alias}=") for alias, template in pairs]
-        ancestry = [PATH_PARAMETER.sub(f"{{{name}.{alias}}}", it) for alias, it in pairs]
+        ancestry = [
+            PATH_PARAMETER.sub(f"{{{name}.{alias}}}", template) for alias, template in pairs
+        ]
         for parameter in create.path_parameters[len(inherited) : route.count("{}")]:
             value = find_path_value(create, parameter)
             path_values.append(value)
             ancestry.append(value)
+
         request = self.build_request(create, path_values, f"{noun}_id")
         sent = _find_unique_fields(request)
         note = ""
         echoed = {}
         if read and _to_route(create.path) == _to_route(read.path):
+            # The client chooses the identifier, as in `PUT /orders/{id}`.
             identifier = self._choose_identifier(create, noun)
             if identifier is None:
                 return None
@@ -274,10 +326,12 @@ class _ResourceFinder:
             echoed = _expect_identifier(read, noun, ancestry[-1])
         elif read and (source := _find_identifier(self._document, create, read, sent)):
             field, capture_path, note = source
-            request |= {"capture": {field: capture_path}} if capture_path else {}
+            if capture_path:
+                request["capture"] = {field: capture_path}
             ancestry.append(f"{{{name}.{field}}}")
         else:
             read = None
+
         operations = [OperationDraft(name, create, request, note=note)]
         if read:
             query = self.build_request(read, ancestry)
@@ -290,30 +344,40 @@ class _ResourceFinder:
             check = PropertyDraft(f"every created {label} is listed", query | expectation, True)
         else:
             return None
+        return _Resource(route, noun, ancestry, self._find_dependencies(request), operations, check)
+
+    def _find_dependencies(self, request: Request) -> frozenset[str]:
+        """Return the routes of the resources that a request refers to, directly or indirectly."""
         text = json.dumps(request)
-        direct = [it for it in self._resources.values() if f"{it.operations[0].name}." in text]
-        dependencies = frozenset[str]().union(*({it.route, *it.dependencies} for it in direct))
-        return _Resource(route, noun, ancestry, dependencies, operations, check)
+        routes: set[str] = set()
+        for resource in self._resources.values():
+            if f"{resource.operations[0].name}." in text:
+                routes |= {resource.route, *resource.dependencies}
+        return frozenset(routes)
 
     def _choose_identifier(self, create: Endpoint, noun: str) -> str | None:
         """Return a template for the last parameter of a path, which the client chooses."""
         name = create.path_parameters[-1]
-        schema = next((it.schema for it in create.parameters if it.name == name), None)
+        schema = next(
+            (parameter.schema for parameter in create.parameters if parameter.name == name), None
+        )
         return make_unique_value(noun, schema or flatten_schema(self._document, None))
 
     def _expect_in_list(
         self, create_name: str, listing: Endpoint, sent: Mapping[FieldPath, str]
     ) -> Request | None:
         """Return the expectation that a list has each record, unless the list may have pages."""
-        if any(_PAGING_PARAMETER.search(it.name.lower()) for it in listing.parameters):
+        if any(
+            _PAGING_PARAMETER.search(parameter.name.lower()) for parameter in listing.parameters
+        ):
             return None
         for path, schema in {(): listing.response, **listing.response_fields}.items():
             elements = list_fields(self._document, schema.get("items"))
             if match := _match_sent_field(sent, elements):
-                prefix, suffix = (".".join(map(_quote_key, keys)) for keys in (path, match[0]))
+                element_path, sent_name = match
                 return {
-                    "value_path": f"{prefix}[*].{suffix}",
-                    "expect": {"contains_each": f"{{{create_name}.{match[1]}}}"},
+                    "value_path": f"{_format_path(path)}[*].{_format_path(element_path)}",
+                    "expect": {"contains_each": f"{{{create_name}.{sent_name}}}"},
                     "occurs": "at_least_once",
                     "ignore_others": True,
                 }
@@ -340,10 +404,8 @@ def _draft_lookup(
     """
     name = f"every created {create_name.removeprefix('create_').replace('_', ' ')} can be read"
     if match := _match_sent_field(sent, read.response_fields):
-        expectation = {
-            "value_path": _format_path(match[0]),
-            "expect": f"{{{create_name}.{match[1]}}}",
-        }
+        path, sent_name = match
+        expectation = {"value_path": _format_path(path), "expect": f"{{{create_name}.{sent_name}}}"}
         return PropertyDraft(name, query | expectation, True)
     if echoed:
         return PropertyDraft(name, query | echoed, True)
@@ -352,6 +414,25 @@ def _draft_lookup(
         "field that was sent, with `value_path` and `expect`."
     )
     return PropertyDraft(name, query | {"expect": "not_empty"}, True, note)
+
+
+def _unwrap_record(
+    document: OpenApiDocument, create: Endpoint
+) -> tuple[Mapping[str, Any], Mapping[FieldPath, Any], str]:
+    """Return the schema of the record that `create` returns, its fields, and the path to it."""
+    response = create.response
+    fields = create.response_fields
+    prefix = ""
+    if len(fields) == 1:  # A wrapper, as in {"data": [...]}.
+        [(key, member)] = fields.items()
+        if "items" in member:
+            response = member
+            prefix = _format_path(key)
+    if response["type"] == "array":  # A batch, of which the request creates one record.
+        response = flatten_schema(document, response.get("items"))
+        prefix = f"{prefix}[0]"
+        fields = list_fields(document, response)
+    return response, fields, prefix
 
 
 def _find_identifier(
@@ -365,39 +446,38 @@ def _find_identifier(
     """
     parameter = read.path_parameters[-1]
     wanted = to_snake_case(parameter)
-    response = create.response
-    fields = create.response_fields
-    prefix = ""
-    if len(fields) == 1:  # A wrapper, as in {"data": [...]}.
-        [(key, member)] = fields.items()
-        response, prefix = (member, _format_path(key)) if "items" in member else (response, "")
-    if response["type"] == "array":  # A batch, of which the request creates one record.
-        response = flatten_schema(document, response.get("items"))
-        prefix = f"{prefix}[0]"
-        fields = list_fields(document, response)
-    received = [path for path, it in fields.items() if it["type"] not in ("object", "array")]
+    response, fields, prefix = _unwrap_record(document, create)
+
+    received = [
+        path for path, schema in fields.items() if schema["type"] not in ("object", "array")
+    ]
+    # Look for the parameter's exact name, then for `id` in `order_id`, then in `id_or_slug`.
     for is_match in (
         lambda name: name == wanted,
         lambda name: wanted.endswith(name) or name.endswith(f"_{wanted}"),
         lambda name: name in wanted.split("_")[-3:] and "_or_" in wanted,
     ):
-        if path := next((it for it in received if is_match(to_snake_case(it[-1]))), None):
+        if path := next((field for field in received if is_match(to_snake_case(field[-1]))), None):
             return "created_id", _format_path(path, prefix), ""
-        if path := next((it for it in sent if is_match(to_snake_case(it[-1]))), None):
+        if path := next((field for field in sent if is_match(to_snake_case(field[-1]))), None):
             return sent[path], "", ""
+
     if response["type"] in ("string", "integer"):
         return "created_id", prefix or "@", ""
     if create.has_location:
         return "created_id", "split(headers.location, '/')[-1]", ""
     # In `/teams/{team}`, a parameter that is text stands for a name rather than a numeric ID.
-    is_text = any(it.name == parameter and it.schema["type"] == "string" for it in read.parameters)
+    is_text = any(
+        declared.name == parameter and declared.schema["type"] == "string"
+        for declared in read.parameters
+    )
     candidates = [
         path for name in ("id", "uuid", "slug", "name") for path in received if path[-1] == name
     ]
-    candidates.sort(key=lambda it: is_text and fields[it]["type"] == "integer")
+    candidates.sort(key=lambda field: is_text and fields[field]["type"] == "integer")
     if candidates:
         return "created_id", _format_path(candidates[0], prefix), ""
-    if is_text and (path := next((it for it in sent if it[-1] in ("slug", "name")), None)):
+    if is_text and (path := next((field for field in sent if field[-1] in ("slug", "name")), None)):
         return sent[path], "", ""
     if not received and create.body:
         note = "The document does not say where the response has the ID. Check `capture`."
@@ -446,6 +526,7 @@ def _match_sent_field(
 
 
 def _to_route(path: str) -> str:
+    """Return a path without the names of its parameters, such as "/orders/{}"."""
     return PATH_PARAMETER.sub("{}", path).rstrip("/")
 
 

@@ -78,32 +78,40 @@ def flatten_schema(document: OpenApiDocument, schema: Any, depth: int = 0) -> Sc
     own = document.resolve(schema)
     parts = list(as_list(own.get("allOf")))
     for key in ("oneOf", "anyOf"):
-        choices = (it for it in as_list(own.get(key)) if as_mapping(it).get("type") != "null")
-        parts += [next(choices, {})] if key in own else []
+        if key in own:
+            choices = as_list(own[key])
+            non_null = (choice for choice in choices if as_mapping(choice).get("type") != "null")
+            parts.append(next(non_null, {}))
+    flattened = []
+    if depth < MAX_DEPTH:
+        flattened = [flatten_schema(document, part, depth + 1) for part in parts]
+
     merged: dict[str, Any] = {}
     properties: dict[str, Any] = {}
     required: list[str] = []
-    for part in [
-        *(flatten_schema(document, it, depth + 1) for it in parts if depth < MAX_DEPTH),
-        own,
-    ]:
+    for part in (*flattened, own):
         merged |= {key: value for key, value in part.items() if key != "type" or value}
         properties |= as_mapping(part.get("properties"))
         required += [name for name in as_list(part.get("required")) if isinstance(name, str)]
-    declared = merged.get("type")
-    types = [it for it in as_list(declared) or [declared] if isinstance(it, str) and it != "null"]
-    implied = "object" if properties else "array" if "items" in merged else ""
-    return merged | {
-        "type": types[0] if types else implied,
-        "properties": properties,
-        "required": required,
-    }
+    merged |= {"properties": properties, "required": required}
+    return merged | {"type": _infer_type(merged)}
+
+
+def _infer_type(schema: Schema) -> str:
+    """Return the first declared type other than null, or else the one that the keywords imply."""
+    declared = schema.get("type")
+    for name in as_list(declared) or [declared]:
+        if isinstance(name, str) and name != "null":
+            return name
+    if schema["properties"]:
+        return "object"
+    return "array" if "items" in schema else ""
 
 
 def list_fields(document: OpenApiDocument, schema: Any) -> dict[FieldPath, Schema]:
     """Return the fields of an object, followed by those of a wrapped record, as in `data.id`.
 
-    An object is a wrapper if it has no identifier of its own. The `id` in `{id, owner: {id}}`
+    An object is a wrapper if it has no identifying field. The inner `id` in `{id, owner: {id}}`
     belongs to another record.
     """
     properties = flatten_schema(document, schema)["properties"]
@@ -140,6 +148,7 @@ def make_unique_value(name: str, schema: Schema) -> str | None:
         return None
     if formatted := _find_formatted_string(name, schema):
         return formatted if "{" in formatted else None
+
     # Only letters and digits, which servers are least likely to reject or normalize.
     word = re.sub("[^a-z]", "", name.lower())[:12] or "value"
     length = int(min(_get_number(schema, "minLength", 0), MAX_STRING_LENGTH))
@@ -171,26 +180,15 @@ class ExampleGenerator:
         self._remaining_values -= 1
         if depth > MAX_DEPTH or self._remaining_values < 0:
             return BLANK
+
         schema = flatten_schema(self._document, raw_schema)
         if example is None:
             example = next(find_documented_values(schema), None)
+
         if schema["type"] == "object" or (not schema["type"] and (schema["required"] or not name)):
             return self._generate_object(schema, example, depth)
-        snake_name = to_snake_case(name)
-        if name and snake_name == self._own_id and (unique := make_unique_value(name, schema)):
-            return unique
-        if reference := self._references.get(snake_name):
-            is_related = snake_name.endswith("_id") or schema["type"] == "integer"
-            if is_related and schema["type"] != "array":
-                return reference
-        if snake_name.endswith("_id") and "default" not in schema and depth:
-            return BLANK  # Refers to a record that a new system does not have.
-        described = to_snake_case(f"{name} {schema.get('description', '')}")
-        if schema["type"] == "string" and example is None and _ENCODED_CONTENT.search(described):
-            return BLANK
-        is_identifying = _IDENTIFYING_NAME.search(snake_name) or "email" in snake_name
-        if is_identifying and (unique := make_unique_value(name, schema)):
-            return unique
+        if value := self._generate_from_name(name, schema, example, depth):
+            return value
         if example is not None:
             return escape_literal(example)
         if schema["type"] == "array":
@@ -202,11 +200,33 @@ class ExampleGenerator:
             return False
         return _find_formatted_string(name, schema) or _make_string(name, schema)
 
+    def _generate_from_name(
+        self, name: str, schema: Schema, example: Any, depth: int
+    ) -> str | None:
+        """Return the value for a field that identifies a record or has encoded content, or None."""
+        snake_name = to_snake_case(name)
+        if name and snake_name == self._own_id and (unique := make_unique_value(name, schema)):
+            return unique
+        if reference := self._references.get(snake_name):
+            is_related = snake_name.endswith("_id") or schema["type"] == "integer"
+            if is_related and schema["type"] != "array":
+                return reference
+        if snake_name.endswith("_id") and "default" not in schema and depth > 0:
+            return BLANK  # Refers to a record that a new system does not have.
+
+        described = to_snake_case(f"{name} {schema.get('description', '')}")
+        if schema["type"] == "string" and example is None and _ENCODED_CONTENT.search(described):
+            return BLANK
+        if _IDENTIFYING_NAME.search(snake_name) or "email" in snake_name:
+            return make_unique_value(name, schema)
+        return None
+
     def _generate_object(self, schema: Schema, example: Any, depth: int) -> Any:
         """Return the required fields, and optional ones that name the record or wrap it."""
         examples = as_mapping(example)
         if not schema["properties"] and example is not None:
             return escape_literal(example)
+
         minimum = int(min(_get_number(schema, "minProperties", 0), MAX_EXAMPLE_VALUES))
         fields = {
             name: flatten_schema(self._document, field)
@@ -220,12 +240,14 @@ class ExampleGenerator:
         body = {
             name: self.generate(name, fields[name], examples.get(name), depth + 1) for name in names
         }
+
         wants_name = depth < 2 and UNIQUE not in str(body)
         has_room = len(body) < _get_number(schema, "maxProperties", math.inf)
         if wants_name and has_room and (name := _choose_optional_field(fields)):
             body[name] = make_unique_value(name, fields[name])
+
         extra = {f"key{n + 1}": schema.get("additionalProperties") for n in range(minimum)}
-        for name, field in ({**fields} | extra).items():
+        for name, field in (fields | extra).items():
             if len(body) < minimum and name not in body:
                 body[name] = self.generate(name, field, examples.get(name), depth + 1)
         if not body and not depth and "data" in fields:
@@ -276,9 +298,14 @@ def _make_number(schema: Schema) -> float:
     first = math.ceil(low / step)
     last = math.floor(high / step)
     # An exclusive bound is a number in OpenAPI 3.1, and a flag in earlier versions.
-    first += schema.get("exclusiveMinimum", False) is not False and first * step == low
-    last -= schema.get("exclusiveMaximum", False) is not False and last * step == high
-    return min(max(math.ceil(1 / step), first), last) * step if first <= last else (low + high) / 2
+    if schema.get("exclusiveMinimum", False) is not False and first * step == low:
+        first += 1
+    if schema.get("exclusiveMaximum", False) is not False and last * step == high:
+        last -= 1
+
+    if first > last:  # No multiple of `step` is in the range.
+        return (low + high) / 2
+    return min(max(math.ceil(1 / step), first), last) * step
 
 
 def _get_number(schema: Schema, key: str, default: float) -> float:

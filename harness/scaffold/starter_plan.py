@@ -80,14 +80,15 @@ def is_openapi_yaml(path: Path) -> bool:
 
 def _draft_api_plan(document: OpenApiDocument, path: str, command: Sequence[str]) -> StarterPlan:
     endpoints, errors = read_endpoints(document)
-    if errors and not any(it.method in ("post", "put") for it in endpoints):
+    if errors and not any(endpoint.method in ("post", "put") for endpoint in endpoints):
         raise errors[0]
     if not endpoints:
         message = "there is no GET, POST, PUT, PATCH or DELETE operation"
         raise next(document.find_violations(), document.error_at(("paths",), message))
     operations, properties = draft_workload(document, endpoints)
-    enabled = [it.endpoint for it in operations if it.is_enabled]
+    enabled = [operation.endpoint for operation in operations if operation.is_enabled]
     credentials = find_credentials(document, endpoints, enabled)
+
     skipped = [f"{text}; operations that need it are omitted" for text in map(str, errors)]
     mistakes = list(map(str, islice(document.find_mistakes(), MAX_WARNINGS + 1)))
     violations = list(map(str, islice(document.find_violations(), MAX_WARNINGS + 1)))
@@ -97,12 +98,11 @@ def _draft_api_plan(document: OpenApiDocument, path: str, command: Sequence[str]
         warnings += distinct[:MAX_WARNINGS]
         if len(distinct) > MAX_WARNINGS:
             warnings.append("the document has more errors, which are not shown")
+
     title = str(as_mapping(document.data.get("info")).get("title") or "My API")
-    counts = (
-        f"{pluralize(len(enabled), 'operation')} and "
-        f"{sum(it.is_enabled for it in properties)} create-then-read "
-        f"{'property' if sum(it.is_enabled for it in properties) == 1 else 'properties'}"
-    )
+    property_count = sum(draft.is_enabled for draft in properties)
+    noun = "property" if property_count == 1 else "properties"
+    counts = f"{pluralize(len(enabled), 'operation')} and {property_count} create-then-read {noun}"
     if disabled := len(operations) - len(enabled):
         counts += f", with {pluralize(disabled, 'more operation')} in comments"
     text = format_api_plan(path, command, title, operations, properties, credentials)

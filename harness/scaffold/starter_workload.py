@@ -84,7 +84,8 @@ def _format_properties(entry: ServiceSummary, services: Sequence[ServiceSummary]
         query = f'get: "/orders/{{order.id}}", service: {entry.name}, value_path: id'
         yield "#   - name: every accepted order can be read"
         yield f'#     eventually: {{{query}, expect: "{{order.id}}"}}'
-    for database in (it for it in services if it.server in _QUERIES):
+    databases = [service for service in services if service.server in _QUERIES]
+    for database in databases:
         query = f"{_QUERIES[database.server]}, service: {database.name}"
         yield f"#   - name: every accepted order is in {database.name}"
         yield f'#     eventually: {{{query}, expect: {{contains_each: "{{order.id}}"}}}}'
@@ -95,12 +96,14 @@ def _format_faults(
     entry: ServiceSummary, services: Sequence[ServiceSummary], node_count: int
 ) -> Iterator[str]:
     """Yield faults that follow each other, and that have an effect whatever the workload is."""
-    servers = [it.name for it in services if it.server and it.name != entry.name]
+    servers = [
+        service.name for service in services if service.server and service.name != entry.name
+    ]
     target = f"{entry.name}.one"
     faults = [f"partition, targets: {target}, clients: true"] if node_count > 1 else []
     faults += [f"kill, targets: {target}"]
     faults += [f"pause, targets: {servers[0] + '.one' if servers else target}"]
-    faults += [f"kill, targets: {it.name}.one" for it in services if it != entry]
+    faults += [f"kill, targets: {service.name}.one" for service in services if service != entry]
     yield "nemesis:  # see docs/reference/faults.md"
     for index, fault in enumerate(faults):
         yield f"  - {{fault: {fault}, at: {2 + index * _FAULT_SPACING_S}s, duration: 3s}}"
