@@ -27,10 +27,12 @@ class DamagedNodes:
     """The `periods` of damage that the `corrupt-file` faults of a history caused."""
 
     def __init__(self, history: History) -> None:
-        events = [(it.completed_at, it) for it in nemesis_events(history) if it.completed_at]
+        events = [
+            (event.completed_at, event) for event in nemesis_events(history) if event.completed_at
+        ]
 
         def find_end(node: NodeId, start: Nanos) -> Nanos:
-            ends = (time for time, it in events if time > start and _wipes(it, node))
+            ends = (time for time, event in events if time > start and _wipes(event, node))
             return min(ends, default=sys.maxsize)
 
         self.periods = [
@@ -42,7 +44,7 @@ class DamagedNodes:
 
     def list_at(self, time: Nanos = sys.maxsize) -> set[NodeId]:
         """Return the nodes that were damaged at `time`, by default at the end of the run."""
-        return {it.node for it in self.periods if it.start < time <= it.end}
+        return {period.node for period in self.periods if period.start < time <= period.end}
 
 
 def _wipes(event: NemesisEvent, node: NodeId) -> bool:

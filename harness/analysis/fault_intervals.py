@@ -454,15 +454,19 @@ def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> l
         if NODE_STATUS_BY_FAULT.get(fault.f) == "down"
     ]
     times = {op.time for op, _ in roles} | {
-        t for downtime in downtimes for t in (downtime.start, downtime.end)
+        time for downtime in downtimes for time in (downtime.start, downtime.end)
     }
     intervals: list[FaultInterval] = []
     latest_role: dict[str, str] = {}
-    i = 0
+    next_report = 0
     for start, end in pairwise(sorted({*times, history.end_time})):
-        while i < len(roles) and roles[i][0].time <= start:
-            latest_role[str(roles[i][0].node)] = roles[i][1]
-            i += 1
+        while next_report < len(roles):
+            report, role = roles[next_report]
+            if report.time > start:
+                break
+            latest_role[str(report.node)] = role
+            next_report += 1
+
         down_nodes = {
             node
             for downtime in downtimes
@@ -474,17 +478,26 @@ def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> l
                 latest_role[other] == latest_role[node] for other in latest_role if other != node
             ):
                 del latest_role[node]  # Another node has taken over the role.
-        up_nodes = sorted(node for node in latest_role if node not in down_nodes)
-        label = ", ".join(
-            f"{role}{'s' * (len(nodes) > 1)} {' and '.join(nodes)}"
-            for role in LEADING_ROLES
-            if (nodes := [node for node in up_nodes if latest_role[node] == role])
+
+        label = _describe_leaders(
+            {node: role for node, role in latest_role.items() if node not in down_nodes}
         )
         if intervals and intervals[-1].end == start and intervals[-1].label == label:
             start = intervals.pop().start
         if label:
             intervals.append(FaultInterval(EPOCH_KIND, "0", label, start, end, True, detail=label))
     return intervals
+
+
+def _describe_leaders(role_by_node: dict[str, str]) -> str:
+    """Return a label such as "head n1, tails n2 and n3", or "" if no node leads."""
+    parts = []
+    for role in LEADING_ROLES:
+        nodes = sorted(node for node in role_by_node if role_by_node[node] == role)
+        if nodes:
+            noun = f"{role}s" if len(nodes) > 1 else role
+            parts.append(f"{noun} {' and '.join(nodes)}")
+    return ", ".join(parts)
 
 
 def parse_role_report(op: Op) -> tuple[str, int, int] | None:

@@ -85,6 +85,8 @@ class FaultWindows:
 def _extend(start: Nanos, end: Nanos, outages: Sequence[NodeOutage]) -> Nanos:
     """Return the end of a window, or of the last outage that began in it if that is later."""
     began_inside = (
-        it for it in outages if start <= it.calls[0].end_time and it.calls[0].invoke.time <= end
+        outage
+        for outage in outages
+        if start <= outage.calls[0].end_time and outage.calls[0].invoke.time <= end
     )
-    return max([end, *(it.end for it in began_inside)])
+    return max([end, *(outage.end for outage in began_inside)])

@@ -43,15 +43,19 @@ def count_operations(
         started = bisect_right(starts, end)
         return started > 0 and latest_ends[started - 1] >= start
 
-    by_name = {name: OperationCounts() for name in sorted({c.invoke.f for c in history.calls})}
+    by_name = {
+        name: OperationCounts() for name in sorted({call.invoke.f for call in history.calls})
+    }
     for call in history.calls:
         counts = by_name[call.invoke.f]
         completion = call.completion
         end = history.end_time if completion is None else completion.time
-        counts.attempted_during_faults += overlaps_fault(call.invoke.time, end)
+        if overlaps_fault(call.invoke.time, end):
+            counts.attempted_during_faults += 1
         if call.is_ok:
             counts.ok += 1
-            counts.ok_during_faults += overlaps_fault(end, end)
+            if overlaps_fault(end, end):
+                counts.ok_during_faults += 1
         elif completion is not None and completion.type == FAIL:
             counts.failed += 1
         else:

@@ -154,8 +154,11 @@ def _write_sequence(
     check = next(iter(primary_failures(outcomes)), "")
     for stale in (path, path.with_suffix(".png")):
         stale.unlink(missing_ok=True)
-    has_item = check in results and "offending_values" in results[check].data
-    if not (has_item or (check in results and any(it.name == "step" for it in plan.nemesis))):
+    if check not in results:
+        return
+    has_item = "offending_values" in results[check].data
+    has_step_fault = any(fault.name == "step" for fault in plan.nemesis)
+    if not (has_item or has_step_fault):
         return
     from weaklink.harness.report.item_sequence import follow_affected_item, follow_step_fault
     from weaklink.harness.report.plots.sequence import plot_item_sequence
@@ -163,9 +166,11 @@ def _write_sequence(
 
     entries = [entry for entry in plan.properties if entry.get("name") == check]
     result = results[check]
-    logs = read_all_logs(run_dir) if has_item else ()
-    sequence = follow_affected_item(result, history, logs, entries) if has_item else None
-    if sequence := sequence or follow_step_fault(result, history):
+    sequence = None
+    if has_item:
+        sequence = follow_affected_item(result, history, read_all_logs(run_dir), entries)
+    sequence = sequence or follow_step_fault(result, history)
+    if sequence:
         on_found(sequence)
         plot_item_sequence(path, sequence)
 

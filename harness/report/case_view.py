@@ -67,7 +67,12 @@ def build_case_view(
     views = []
     for title, observed, is_probe in _list_executions(case):
         reference = normal if normal and normal.request == observed.request else None
-        deviations = [d for it in differences if it.is_in_probe == is_probe for d in it.deviations]
+        deviations = [
+            deviation
+            for difference in differences
+            if difference.is_in_probe == is_probe
+            for deviation in difference.deviations
+        ]
         tables = _compare_tables(reference, observed, deviations)
         diagram = build_diagram(reference, observed)
         views.append(
@@ -100,32 +105,41 @@ def _describe_other_replies(case: CaseRecord) -> str:
 def _compare_tables(
     normal: RequestObservation | None, observed: RequestObservation, deviations: Sequence[Deviation]
 ) -> list[TableComparison]:
-    before = {it.key: it for it in normal.effects} if normal else {}
-    after = {it.key: it for it in observed.effects}
+    before = {change.key: change for change in normal.effects} if normal else {}
+    after = {change.key: change for change in observed.effects}
     tables = []
-    for key in dict.fromkeys([*(it.key for it in deviations), *before, *after]):
-        old, new = (side.get(key, TableChange(key, 0)) for side in (before, after))
+    for key in dict.fromkeys([*(deviation.key for deviation in deviations), *before, *after]):
+        old = before.get(key, TableChange(key, 0))
+        new = after.get(key, TableChange(key, 0))
         # A row count may deviate only before the retry, or only after it.
-        own = [d for d in deviations if d.key == key and (d.column or d.actual == str(new.count))]
-        columns = [it.column for it in own]
+        own = [
+            deviation
+            for deviation in deviations
+            if deviation.key == key and (deviation.column or deviation.actual == str(new.count))
+        ]
+        columns = [deviation.column for deviation in own]
         sides = _describe_change(old, columns), _describe_change(new, columns)
         tables.append(TableComparison(key, own, *sides))
     return tables
 
 
 def _describe_change(change: TableChange, first_columns: Sequence[str] = ()) -> list[str]:
-    rows = [_describe_row(it, first_columns) for it in change.rows[:MAX_ROWS]]
-    rest = [f"and {change.count - len(rows)} more"] * (0 < len(rows) < change.count)
-    return [describe_count(change.key, change.count), *rows, *rest]
+    rows = [_describe_row(row, first_columns) for row in change.rows[:MAX_ROWS]]
+    if 0 < len(rows) < change.count:
+        rows.append(f"and {change.count - len(rows)} more")
+    return [describe_count(change.key, change.count), *rows]
 
 
 def _describe_row(row: RowChange, first_columns: Sequence[str]) -> str:
     cells = []
-    for column in sorted(row.values, key=lambda it: it not in first_columns):
-        values = (it[column] for it in (row.before, row.values) if column in it)
-        texts = (truncate_end(json.dumps(it, ensure_ascii=False), MAX_VALUE_CHARS) for it in values)
+    for column in sorted(row.values, key=lambda column: column not in first_columns):
+        values = (version[column] for version in (row.before, row.values) if column in version)
+        texts = (
+            truncate_end(json.dumps(value, ensure_ascii=False), MAX_VALUE_CHARS) for value in values
+        )
         cells.append(f"{column}: {' → '.join(texts)}")
-    return f"[{row.key}] " * bool(row.before and row.key) + join_truncated(cells, MAX_COLUMNS)
+    text = join_truncated(cells, MAX_COLUMNS)
+    return f"[{row.key}] {text}" if row.before and row.key else text
 
 
 def format_watch(duration: Nanos) -> str:
@@ -148,9 +162,8 @@ def describe_case(case: CaseRecord) -> str:
         lines.append(f"  The client got {observed.reply}. {observed.reply.excerpt}".rstrip())
         if case.other_replies:
             lines.append(f"  {_describe_other_replies(case)}")
-        lines.append(
-            f"  Effects, {format_watch(observed.watched)}:" + " none" * (not observed.effects)
-        )
+        heading = f"  Effects, {format_watch(observed.watched)}:"
+        lines.append(heading if observed.effects else f"{heading} none")
         for count, *rows in map(_describe_change, observed.effects):
             lines += [f"    {count}", *(f"      {row}" for row in rows)]
     return "\n".join(lines)
@@ -162,5 +175,5 @@ def _describe_steps(observed: RequestObservation) -> Iterator[str]:
             yield f"  ({summary})"
             continue
         for arrow in filter(None, (row.actual for row in rows)):
-            fault = f"  <-- FAULT: {arrow.fault}" * bool(arrow.fault)
+            fault = f"  <-- FAULT: {arrow.fault}" if arrow.fault else ""
             yield f"  {' -> '.join(arrow.ends)}: {arrow.label}{fault}"

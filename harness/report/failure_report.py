@@ -231,12 +231,16 @@ def write_failure_report(
         for name in (MARKDOWN_FILE, JSON_FILE):
             (run_dir / name).unlink(missing_ok=True)
         return None
+
     check = next(iter(failures), "")
     anomalies = results[check].anomalies if check in results else ()
     anomaly = anomalies[0] if anomalies and failures[check].verdict == Verdict.INVALID else None
-    details = (
-        str(error) if error else (anomaly.description if anomaly else failures[check].message or "")
-    )
+    if error:
+        details = str(error)
+    elif anomaly:
+        details = anomaly.description
+    else:
+        details = failures[check].message or ""
     excerpts = failures[check].log_excerpts if failures else ()
     findings = failures[check].findings if failures else ()
     details = "\n".join([details, *format_log_excerpts(excerpts, details)])
@@ -244,11 +248,13 @@ def write_failure_report(
     failure_time = (
         excerpts[0].time if excerpts else _find_failure_time(anomaly, calls, findings, history)
     )
+
     faults = find_fault_intervals(history)
     trace = load_causal_trace(run_dir)
     divergence = trace.divergence if trace and failures else None
     prior_faults = [fault for fault in faults if fault.start <= failure_time]
     fault_events = nemesis_events(history)
+
     run_description = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
     remarks = [*filter(None, [warning]), *map(str, notes)]
     logs = read_all_logs(run_dir)
@@ -256,6 +262,10 @@ def write_failure_report(
         failures[check].verdict == Verdict.INVALID
     ):
         logs = [] if sequence and sequence.has_logs else drop_startup_lines(logs)
+    plan_text = dump_plan(replace(plan, sweep_session=""), compact=True)
+    if plan.sweep_session:
+        plan_text += "# The case and its references are in plan.yaml.\n"
+
     report = FailureReport(
         summary=format_error_headline(error) if error else format_headline(outcomes),
         check=check,
@@ -266,8 +276,7 @@ def write_failure_report(
         if error
         else blame.attribute_verdict(check, outcomes, anomaly, history, notes),
         reproduce=command or shlex.join(["weaklink", "replay", str(run_dir)]),
-        plan=dump_plan(replace(plan, sweep_session=""), compact=True)
-        + "# The case and its references are in plan.yaml.\n" * bool(plan.sweep_session),
+        plan=plan_text,
         plot=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
         other_failures=() if error else _describe_other_failures(check, outcomes),
         operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
@@ -381,12 +390,13 @@ def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -
     failures = primary_failures(outcomes)
     if not has_invariant_violation(outcomes):
         failures |= {name: outcome for name, outcome in outcomes.items() if outcome.exit_code}
-    lines = [
-        f"{name}: {'unknown: ' * (outcome.verdict == Verdict.UNKNOWN)}"
-        + sanitize_line(outcome.message or describe_outcome(name, outcome))[: 2 * MAX_LINE_CHARS]
-        for name, outcome in failures.items()
-        if name != check
-    ]
+    lines = []
+    for name, outcome in failures.items():
+        if name != check:
+            prefix = "unknown: " if outcome.verdict == Verdict.UNKNOWN else ""
+            message = sanitize_line(outcome.message or describe_outcome(name, outcome))
+            lines.append(f"{name}: {prefix}{message[: 2 * MAX_LINE_CHARS]}")
+
     other_anomalies = failures[check].anomalies[1:]
     if other_anomalies:
         lines.insert(

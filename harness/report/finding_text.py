@@ -37,7 +37,7 @@ class ReportedBug(NamedTuple):
     @property
     def outcome(self) -> str:
         """Such as "doubled", or "failed, doubled"."""
-        return ", ".join(dict.fromkeys(it.outcome for it in self.findings))
+        return ", ".join(dict.fromkeys(finding.outcome for finding in self.findings))
 
     @property
     def harm(self) -> str:
@@ -52,32 +52,45 @@ class ReportedBug(NamedTuple):
     @property
     def cases(self) -> list[str]:
         """The descriptions of all cases, starting with the example."""
-        cases = dict.fromkeys(case for it in self.findings for case in it.cases)
+        cases = dict.fromkeys(case for finding in self.findings for case in finding.cases)
         return [case.removeprefix(f"{self.main.request}: ") for case in cases]
 
     @property
     def other_deviations(self) -> list[Deviation]:
         """The deviations that the example's worst difference lacks."""
-        shown = {d for it in self.main.differences[:1] for d in it.deviations}
-        differences = (d for it in self.findings for d in it.differences)
-        return sorted({d for it in differences for d in it.deviations} - shown)
+        deviations: set[Deviation] = set()
+        for finding in self.findings:
+            for difference in finding.differences:
+                deviations.update(difference.deviations)
+        return sorted(deviations.difference(self._shown_deviations))
+
+    @property
+    def _shown_deviations(self) -> Sequence[Deviation]:
+        return self.main.differences[0].deviations if self.main.differences else ()
 
     @property
     def other_tables(self) -> list[str]:
         """The routes, and then the tables, that deviate only outside the shown difference."""
-        shown = {d.key.table for it in self.main.differences[:1] for d in it.deviations}
-        others = sorted(self.other_deviations, key=lambda it: it.key.kind is not ChangeKind.CALL)
-        return list(dict.fromkeys(it.key.table for it in others if it.key.table not in shown))
+        shown = {deviation.key.table for deviation in self._shown_deviations}
+        keys = [deviation.key for deviation in self.other_deviations]
+        keys.sort(key=lambda key: key.kind is not ChangeKind.CALL)
+        return list(dict.fromkeys(key.table for key in keys if key.table not in shown))
 
     @property
     def context(self) -> str:
         """What the client of the example saw, and for how long the effects were watched."""
-        parts = [it.context for it in self.main.differences[:1]]
-        if parts and (case := self.main.example) and case.faulted:
-            is_in_probe = self.main.differences[0].is_in_probe
-            watched = sum(it.watched for it in (case.faulted, case.retry) if it)
-            parts.append(format_watch(case.probe_time if is_in_probe else watched))
-        return "; ".join(parts)
+        if not self.main.differences:
+            return ""
+        worst = self.main.differences[0]
+        case = self.main.example
+        if not (case and case.faulted):
+            return worst.context
+
+        if worst.is_in_probe:
+            watched = case.probe_time
+        else:
+            watched = sum(attempt.watched for attempt in (case.faulted, case.retry) if attempt)
+        return f"{worst.context}; {format_watch(watched)}"
 
 
 class RequestSection(NamedTuple):
@@ -93,22 +106,26 @@ def group_by_request(
     findings: Sequence[SweepFinding], requests: Sequence[RequestSummary], labels: Iterable[str] = ()
 ) -> list[RequestSection]:
     """Return a section for each request and further label, the worst new finding's first."""
-    new = [it for it in findings if it.accepted_reason is None]
-    accepted = [it for it in findings if it.accepted_reason is not None]
+    new = [finding for finding in findings if finding.accepted_reason is None]
+    accepted = [finding for finding in findings if finding.accepted_reason is not None]
     summaries: dict[str, list[RequestSummary]] = {}
     for request in requests:
         if request.label:
             summaries.setdefault(request.label, []).append(request)
     ordered = [*(finding.request for finding in (*new, *accepted)), *summaries, *labels]
     return [
-        RequestSection(it, summaries.get(it, []), _group_bugs(new, it), _group_bugs(accepted, it))
-        for it in dict.fromkeys(ordered)
+        RequestSection(
+            label, summaries.get(label, []), _group_bugs(new, label), _group_bugs(accepted, label)
+        )
+        for label in dict.fromkeys(ordered)
     ]
 
 
 def _group_bugs(findings: Sequence[SweepFinding], request: str) -> list[ReportedBug]:
     groups: list[list[SweepFinding]] = []
-    for finding in (it for it in findings if it.request == request):
+    for finding in findings:
+        if finding.request != request:
+            continue
         if group := next((known for known in groups if _has_same_cause(finding, known[0])), None):
             group.append(finding)
         else:
@@ -127,9 +144,8 @@ def _has_same_cause(finding: SweepFinding, other: SweepFinding) -> bool:
 
 def _explains(finding: SweepFinding, failure: SweepFinding) -> bool:
     """Return whether a finding has the failure's example, and that example's worst difference."""
-    own, other = (
-        [(d.outcome, d.is_in_probe) for d in it.differences[:1]] for it in (finding, failure)
-    )
+    own = [(worst.outcome, worst.is_in_probe) for worst in finding.differences[:1]]
+    other = [(worst.outcome, worst.is_in_probe) for worst in failure.differences[:1]]
     return bool(failure.check) and own == other and failure.cases[0] in finding.cases
 
 
@@ -137,7 +153,7 @@ def map_accepted_reasons(
     findings: Sequence[SweepFinding], list_keys: Callable[[SweepFinding], Iterable[str]]
 ) -> dict[str, str]:
     """Return the reason for each key, such as a case, that belongs to no new finding."""
-    pairs = [(key, it.accepted_reason) for it in findings for key in list_keys(it)]
+    pairs = [(key, finding.accepted_reason) for finding in findings for key in list_keys(finding)]
     new = {key for key, reason in pairs if reason is None}
     return {key: reason for key, reason in pairs if reason and key not in new}
 
@@ -147,16 +163,23 @@ def format_section(section: RequestSection) -> list[str]:
     lines = _format_heading(section)
     details = list[str]()
     rest = list(section.new)
-    while rest and len(details) + len(block := format_bug(rest[0])) < MAX_DETAIL_LINES:
+    while rest:
+        block = format_bug(rest[0])
+        if len(details) + len(block) >= MAX_DETAIL_LINES:
+            break
         details += ["", *block]
         del rest[0]
-    lines += [*details, *[""] * bool(rest)]
-    lines += (truncate_end(_format_headline(it), LINE_WIDTH) for it in rest[:MAX_HEADLINES])
+    lines += details
+
+    if rest:
+        lines.append("")
+    lines += (truncate_end(_format_headline(bug), LINE_WIDTH) for bug in rest[:MAX_HEADLINES])
     if omitted := rest[MAX_HEADLINES:]:
         lines.append(f"and {pluralize(len(omitted), 'more finding')} on the page")
     if section.accepted:
-        counts = Counter(it.outcome for bug in section.accepted for it in bug.findings)
-        lines += [""] * bool(section.new)
+        counts = Counter(finding.outcome for bug in section.accepted for finding in bug.findings)
+        if section.new:
+            lines.append("")
         lines.append(_fit("  Accepted: ", [f"{count} {name}" for name, count in counts.items()]))
     return lines
 
@@ -183,17 +206,23 @@ def format_bug(bug: ReportedBug) -> list[str]:
         placeholder=" ...",
         break_on_hyphens=False,
     )
-    failures = [sanitize_line(it.summary) for it in bug.findings if it.check]
-    lines += [truncate_end(f"  {failure}", 2 * LINE_WIDTH) for failure in failures[1:2]]
+    failures = [sanitize_line(finding.summary) for finding in bug.findings if finding.check]
+    if len(failures) > 1:
+        lines.append(truncate_end(f"  {failures[1]}", 2 * LINE_WIDTH))
     lines.append(f"  Fault: {sanitize_line(first)}{more}")
-    for difference in bug.main.differences[:1]:
+
+    if bug.main.differences:
+        difference = bug.main.differences[0]
         parts = [_fit("", list(map(str, difference.deviations)), "; "), bug.context]
         joined = "; ".join(filter(None, parts))
-        lines += [f"  {it}" for it in ([joined] if len(joined) < LINE_WIDTH - 2 else parts) if it]
+        if len(joined) < LINE_WIDTH - 2:
+            parts = [joined]
+        lines += [f"  {part}" for part in parts if part]
     if tables := bug.other_tables:
         lines.append(_fit("  Other cases also differ in: ", tables))
-    lines += [f"  {RACE_NOTE}"] * bug.main.is_race
-    if excess := [text for it in bug.findings for text in it.excess]:
+    if bug.main.is_race:
+        lines.append(f"  {RACE_NOTE}")
+    if excess := [text for finding in bug.findings for text in finding.excess]:
         lines.append(_fit("  Beyond what is accepted: ", excess, "; "))
     return [*lines, f"  Reproduce: {bug.main.reproduce}"]
 
@@ -205,10 +234,11 @@ def _format_headline(bug: ReportedBug) -> str:
 def _fit(prefix: str, phrases: Sequence[str], separator: str = ", ") -> str:
     """Join as many phrases as fit on a line, but at least one, and count the rest."""
     line = prefix
-    phrases = [truncate_end(sanitize_line(it), LINE_WIDTH) for it in phrases]
+    phrases = [truncate_end(sanitize_line(phrase), LINE_WIDTH) for phrase in phrases]
     for count in range(len(phrases), 0, -1):
-        rest = [f"and {len(phrases) - count} more"] * (count < len(phrases))
-        line = prefix + separator.join([*phrases[:count], *rest])
+        line = prefix + separator.join(phrases[:count])
+        if count < len(phrases):
+            line += f"{separator}and {len(phrases) - count} more"
         if len(line) <= LINE_WIDTH - 2:
             break
     return line

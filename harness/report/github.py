@@ -35,7 +35,8 @@ ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not
 MAX_DETAILED_GROUPS = 10
 MAX_LISTED_GROUPS = 30
 MAX_SESSIONS = 7
-MAX_TITLE_CHARS, MAX_BODY_CHARS = 200, 60_000  # GitHub's limits for issues are 256 and 65,536.
+MAX_TITLE_CHARS = 200  # GitHub's limit for an issue is 256.
+MAX_BODY_CHARS = 60_000  # GitHub's limit is 65,536.
 
 _MARKER_PATTERN = re.compile(r"<!-- weaklink [0-9a-f]{16} -->")
 _URL_PATTERN = re.compile(r"https?://[^\s<>()]+")
@@ -76,11 +77,13 @@ def format_job_summary(
         parts += map(escape_markdown, job.notes)
         if not job.has_results:
             return "\n\n".join(parts) + "\n"
+
     notes = [*notes, *describe_gap_counts(triage.sessions[-1].gaps)]
     parts += [f"> {escape_markdown(note)}" for note in notes]
     for name, gaps in triage.search_gaps.items():
         text = "\n".join(line for gap in gaps for line in gap.format_lines())
         parts += [f"### Gaps of {escape_markdown(name)}", format_code_block(text)]
+
     detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
     for group in detailed:
         parts += _format_group_details(group, links)
@@ -90,10 +93,12 @@ def format_job_summary(
             f"{escape_markdown(group.explanation)}" + _format_issue_link(group, " [Issue]({})")
             for group in others[:MAX_LISTED_GROUPS]
         ]
-        more = [f"- {len(others) - MAX_LISTED_GROUPS:,} more"] * (len(others) > MAX_LISTED_GROUPS)
+        if len(others) > MAX_LISTED_GROUPS:
+            lines.append(f"- {len(others) - MAX_LISTED_GROUPS:,} more")
         is_current = detailed or others[0].state == ACCEPTED
         heading = "### Other failures" if is_current else "### Earlier failures"
-        parts += [heading, "\n".join(lines + more)]
+        parts += [heading, "\n".join(lines)]
+
     rows = [
         f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} "
         f"| {session.failed:,} | {session.unknown:,} | {session.errored:,} |"

@@ -122,7 +122,10 @@ def follow_step_fault(result: CheckResult, history: History) -> ItemSequence | N
         if call.invoke.time <= end and (not call.completion or call.completion.time >= start)
     ]
     stub_calls = filter(None, map(decode_stub_call, history.ops))
-    events: list[Call | StubCall] = [*calls, *(it for it in stub_calls if start <= it.time <= end)]
+    events: list[Call | StubCall] = [
+        *calls,
+        *(call for call in stub_calls if start <= call.time <= end),
+    ]
     return _build_sequence("the operations around the fault", events, result, history)
 
 
@@ -136,6 +139,8 @@ def _identify_item(
     """Find the operation that the first usable offending value of a result identifies."""
     if result.has_code(FindingCode.PROPERTY_WRONG_VALUE) and not named_fields:
         return None  # The value is a result, such as a sum.
+
+    # A column has the values of one field of one kind of operation, such as ("order", "id").
     columns: dict[tuple[str, str], list[tuple[str, Call]]] = {}
     for call in calls:
         for name, text in flatten_fields(get_fields(call)).items():
@@ -144,21 +149,30 @@ def _identify_item(
         key: {text: call.invoke.time for text, call in reversed(column)}
         for key, column in columns.items()
     }
-    id_columns = sorted(
-        (it for it in columns if len(first_seen[it]) >= MIN_DISTINCT_FRACTION * len(columns[it])),
-        key=lambda it: (it not in named_fields, -len(first_seen[it]), it[1] != "id"),
-    )
-    id_columns = list(dict.fromkeys([*(it for it in named_fields if it in columns), *id_columns]))
+
+    def rank(key: tuple[str, str]) -> tuple[int, bool]:
+        _, field = key
+        return -len(first_seen[key]), field != "id"
+
+    # IDs are in the columns that the property names, or else in those with mostly distinct values.
+    named = [key for key in named_fields if key in columns]
+    distinct = [
+        key for key in columns if len(first_seen[key]) >= MIN_DISTINCT_FRACTION * len(columns[key])
+    ]
+    id_columns = list(dict.fromkeys([*named, *sorted(distinct, key=rank)]))
+
     values = flatten_fields(result.data.get("offending_values", ())).values()
     for f, name in id_columns:
-        for value in (it for it in values if it in first_seen[f, name]):
+        for value in values:
+            if value not in first_seen[f, name]:
+                continue
             call = next(call for text, call in columns[f, name] if text == value)
             fields = flatten_fields(get_fields(call))
             ids = [
-                IdField(fields[key[1]], first_seen[key])
-                for key in id_columns
-                if key[0] == f and key[1] in fields and key[1] != name
-                if is_small_number(fields[key[1]]) or _GENERATED_ID.fullmatch(fields[key[1]])
+                IdField(fields[other], first_seen[f, other])
+                for operation, other in id_columns
+                if operation == f and other in fields and other != name
+                if is_small_number(fields[other]) or _GENERATED_ID.fullmatch(fields[other])
             ]
             return _Item(f"{f} {value}", [IdField(value, first_seen[f, name]), *ids], call)
     generated = next(filter(_GENERATED_ID.fullmatch, values), None)
@@ -184,7 +198,9 @@ def _find_generated_ids(events: Sequence[Call | StubCall | LogLine]) -> Iterator
         elif isinstance(event, StubCall):
             sent = flatten_fields([event.json, event.form, event.query]).values()
             values = flatten_fields(event.response).values()
-            yield from (it for it in values if _GENERATED_ID.fullmatch(it) and it not in sent)
+            yield from (
+                value for value in values if _GENERATED_ID.fullmatch(value) and value not in sent
+            )
 
 
 def _build_sequence(
@@ -201,12 +217,14 @@ def _build_sequence(
         elif isinstance(event, StubCall):
             messages += _describe_stub_call(event, stub_calls, affected)
         else:
-            text = _LEADING_TIMESTAMP.sub(lambda it: "" if it[2] else it[1], event.text)
+            text = _LEADING_TIMESTAMP.sub(lambda match: "" if match[2] else match[1], event.text)
             lines.append(SequenceStep(event.time, SequenceStepKind.LOG, (event.node,), text))
+
     messages.sort(key=lambda step: step.time)
     # A log line has the time of the first event that followed it, so it comes first.
     shown = [*_keep_ends(lines, MAX_LOG_LINES), *_keep_ends(messages, MAX_MESSAGES)]
     omitted = len(lines) + len(messages) - len(shown)
+
     times = [finding.details.get("time_ns") for finding in result.findings]
     violated_at = next((time for time in times if isinstance(time, int)), history.end_time)
     is_missing = result.has_code(FindingCode.PROPERTY_ITEMS_MISSING)
@@ -239,8 +257,13 @@ def _describe_operation(call: Call) -> Iterator[SequenceStep]:
     yield SequenceStep(op.time, SequenceStepKind.INVOCATION, route, f"{op.f} {arguments}")
     if completion := call.completion:
         sent = op.value if isinstance(op.value, dict) else {}
-        captured = {key: it for key, it in get_fields(call).items() if key not in sent}
-        text = "ok" if call.is_ok else "failed" if call.is_failed else "outcome unknown"
+        captured = {key: value for key, value in get_fields(call).items() if key not in sent}
+        if call.is_ok:
+            text = "ok"
+        elif call.is_failed:
+            text = "failed"
+        else:
+            text = "outcome unknown"
         if captured:
             text += f" {format_value(captured, MAX_TEXT_CHARS)}"
         elif completion.error is not UNSET:
@@ -258,7 +281,13 @@ def _describe_stub_call(
     text += truncate_end(format_value(body, 120) if body else call.text, 120)
     if call.idempotency_key:
         text += f", key {call.idempotency_key}"
-    outcome = "applied" if call.is_applied else "not applied" if call.route else "no such route"
+
+    if call.is_applied:
+        outcome = "applied"
+    elif call.route:
+        outcome = "not applied"
+    else:
+        outcome = "no such route"
     has_content = call.route and call.response is not None
     content = format_value(call.response, MAX_TEXT_CHARS) if has_content else ""
     nodes = call.caller or "unknown", _stub_node(call)
@@ -279,17 +308,19 @@ def _find_response_fault(
     """
     key = call.caller, _stub_node(call), call.method, call.path
     later = (
-        it.time
-        for it in all_calls
-        if it.time > call.time and (it.caller, _stub_node(it), it.method, it.path) == key
+        other.time
+        for other in all_calls
+        if other.time > call.time
+        and (other.caller, _stub_node(other), other.method, other.path) == key
     )
     until = next(later, float("inf"))
     matching = (
-        it
-        for it in affected
-        if it.effect in (StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY)
-        if not it.fault.startswith(STEP_TRIGGER_PREFIX)  # That is shown as an interval.
-        if call.time <= it.time < until and (it.source, it.target, it.method, it.path) == key
+        request
+        for request in affected
+        if request.effect in (StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY)
+        if not request.fault.startswith(STEP_TRIGGER_PREFIX)  # That is shown as an interval.
+        if call.time <= request.time < until
+        and (request.source, request.target, request.method, request.path) == key
     )
     return next(matching, None)
 

@@ -70,12 +70,14 @@ class DiagramArrow(Struct, frozen=True):
             text = " ".join(filter(None, [kind, self.status, "to", text]))
         elif self.status:
             text += f" → {self.status}"
-        return text + f" ({self.count} times)" * (self.count > 1)
+        if self.count > 1:
+            text += f" ({self.count} times)"
+        return text
 
     @property
     def omission(self) -> str:
         """A summary of `preceding`."""
-        labels = dict.fromkeys(it.step.request for it in self.preceding)
+        labels = dict.fromkeys(arrow.step.request for arrow in self.preceding)
         return f"{pluralize(len(self.preceding), 'minor step')}: {join_truncated(labels, 12)}"
 
 
@@ -104,11 +106,13 @@ class RequestDiagram(NamedTuple):
 
 def build_diagram(normal: RequestObservation | None, actual: RequestObservation) -> RequestDiagram:
     """Align the steps of a request with those that it normally has, if they are known."""
-    kept = {(it.step, it.occurrence) for it in actual.steps if it.effect}
+    kept = {(event.step, event.occurrence) for event in actual.steps if event.effect}
     right = list_arrows(actual, kept)
     left = list_arrows(normal, kept) if normal else []
-    rows = list(_align(left, right)) if normal else [DiagramRow(None, it, False) for it in right]
-    services = dict.fromkeys([CLIENTS, *(end for it in (*left, *right) for end in it.ends)])
+    rows = (
+        list(_align(left, right)) if normal else [DiagramRow(None, arrow, False) for arrow in right]
+    )
+    services = dict.fromkeys([CLIENTS, *(end for arrow in (*left, *right) for end in arrow.ends)])
     return RequestDiagram(list(services), list(_fold_rows(rows)), normal is not None)
 
 
@@ -130,9 +134,12 @@ def list_arrows(
 def _pair_replies(
     events: Sequence[StepEvent], kept: Collection[tuple[Step, int]]
 ) -> list[DiagramArrow]:
+    """Return an arrow for each request, and fold ordinary replies into their requests' arrows."""
     arrows: list[DiagramArrow] = []
     latest: dict[tuple[Step, int], int] = {}  # The index of each request, by step and connection.
-    for event in (it for it in events if not it.is_waiting):
+    for event in events:
+        if event.is_waiting:
+            continue
         arrow = _make_arrow(event, is_kept=(event.step, event.occurrence) in kept)
         step = replace(event.step, request=event.step.request.removesuffix(EMPTY_REPLY_SUFFIX))
         if not event.is_reply:
@@ -143,7 +150,7 @@ def _pair_replies(
         elif arrow.is_error or arrow.fault:
             arrows[index] = replace(arrows[index], is_minor=False)
             arrows.append(arrow)
-        elif step != event.step:
+        elif step != event.step:  # The request found nothing.
             arrows[index] = replace(arrows[index], is_minor=not arrows[index].fault)
         elif event.status:
             arrows[index] = replace(arrows[index], status=event.status)
@@ -168,12 +175,18 @@ def _make_arrow(event: StepEvent, *, is_kept: bool) -> DiagramArrow:
 
 
 def _collapse_loops(arrows: Sequence[DiagramArrow]) -> Iterator[DiagramArrow]:
-    keys = [(it.step, it.is_reply, it.status, it.fault) for it in arrows]
+    """Replace each repeated sequence of arrows with one copy that carries the count."""
+    keys = [(arrow.step, arrow.is_reply, arrow.status, arrow.fault) for arrow in arrows]
     start = 0
     while start < len(arrows):
-        loops = ((n, _count_repeats(keys, start, n)) for n in range(1, MAX_LOOP_LENGTH + 1))
-        length, count = next((it for it in loops if it[1] >= MIN_REPEATS), (1, 1))
-        yield from (replace(it, count=count) for it in arrows[start : start + length])
+        for length in range(1, MAX_LOOP_LENGTH + 1):
+            count = _count_repeats(keys, start, length)
+            if count >= MIN_REPEATS:
+                break
+        else:  # No loop starts here.
+            length = 1
+            count = 1
+        yield from (replace(arrow, count=count) for arrow in arrows[start : start + length])
         start += length * count
 
 
@@ -185,18 +198,30 @@ def _count_repeats(keys: Sequence[object], start: int, length: int) -> int:
 
 
 def _align(left: Sequence[DiagramArrow], right: Sequence[DiagramArrow]) -> Iterator[DiagramRow]:
-    old, new = ([(it.step, it.is_reply) for it in side] for side in (left, right))
+    """Pair the normal arrows on the `left` with the actual ones on the `right`, like a diff.
+
+    An unpaired arrow counts as a difference only if its step occurs more often on its side.
+    """
     surplus = Counter[tuple[Step, bool]]()
-    for sign, side in ((-1, left), (1, right)):
-        for it in side:
-            surplus[it.step, it.is_reply] += sign * it.count
-    for tag, i, i_end, j, j_end in SequenceMatcher(None, old, new, autojunk=False).get_opcodes():
+    for arrow in left:
+        surplus[arrow.step, arrow.is_reply] -= arrow.count
+    for arrow in right:
+        surplus[arrow.step, arrow.is_reply] += arrow.count
+
+    left_keys = [(arrow.step, arrow.is_reply) for arrow in left]
+    right_keys = [(arrow.step, arrow.is_reply) for arrow in right]
+    matcher = SequenceMatcher(None, left_keys, right_keys, autojunk=False)
+    for tag, left_start, left_end, right_start, right_end in matcher.get_opcodes():
+        normal_arrows = left[left_start:left_end]
+        actual_arrows = right[right_start:right_end]
         if tag == "equal":
-            for a, b in zip(left[i:i_end], right[j:j_end], strict=True):
-                yield DiagramRow(a, b, a.label != b.label)
+            for normal, actual in zip(normal_arrows, actual_arrows, strict=True):
+                yield DiagramRow(normal, actual, normal.label != actual.label)
         else:  # The fault comes before the steps that it prevented.
-            yield from (DiagramRow(None, right[k], surplus[new[k]] > 0) for k in range(j, j_end))
-            yield from (DiagramRow(left[k], None, surplus[old[k]] < 0) for k in range(i, i_end))
+            for actual in actual_arrows:
+                yield DiagramRow(None, actual, surplus[actual.step, actual.is_reply] > 0)
+            for normal in normal_arrows:
+                yield DiagramRow(normal, None, surplus[normal.step, normal.is_reply] < 0)
 
 
 def _describe_row(row: DiagramRow) -> str:

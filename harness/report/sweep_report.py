@@ -93,12 +93,12 @@ class SweepReport(NamedTuple):
 
     def mark_accepted(self) -> list[CaseReport]:
         """Return the cases, with the status "accepted" for those that have no new finding."""
-        reasons = finding_text.map_accepted_reasons(self.findings, lambda it: it.cases)
+        reasons = finding_text.map_accepted_reasons(self.findings, lambda finding: finding.cases)
         return [
-            it._replace(status="accepted", summary=f"accepted: {reasons[it.description]}")
-            if it.description in reasons and it.status in ("failed", "different")
-            else it
-            for it in self.cases
+            case._replace(status="accepted", summary=f"accepted: {reasons[case.description]}")
+            if case.description in reasons and case.status in ("failed", "different")
+            else case
+            for case in self.cases
         ]
 
 
@@ -115,7 +115,7 @@ def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[str], list[MatrixR
     rows: dict[tuple[Step, str, int], dict[str, CaseReport]] = {}
     ranks: dict[str, int] = {}
     repeats = Counter[tuple[Step, str, str]]()  # A request can perform a step several times.
-    for report in sorted(reports, key=lambda it: it.time):
+    for report in sorted(reports, key=lambda report: report.time):
         if not report.is_second:
             fault = report.fault
             column = f"{fault.effect} {fault.error}".rstrip()
@@ -130,7 +130,7 @@ def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[str], list[MatrixR
 def _group_undecided(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
     """Group the cases that reached no verdict by their reason."""
     groups: dict[tuple[str, str], list[CaseReport]] = {}
-    for report in sorted(reports, key=lambda it: (it.status, not it.directory)):
+    for report in sorted(reports, key=lambda report: (report.status, not report.directory)):
         if report.status in ("error", "unknown"):
             groups.setdefault((report.status, report.signature), []).append(report)
     return list(groups.values())
@@ -139,7 +139,9 @@ def _group_undecided(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
 def _format_totals(report: SweepReport) -> str:
     """Return a line such as "1 new finding; 12 cases: 11 passed, 1 failed"."""
     sections = finding_text.group_by_request(report.findings, ())
-    parts = [pluralize(sum(len(it.new) for it in sections), "new finding")] if sections else []
+    parts = []
+    if sections:
+        parts.append(pluralize(sum(len(section.new) for section in sections), "new finding"))
     parts.append(count_cases(report.mark_accepted()))
     if open_gaps := sum(not gap.is_accepted for gap in report.gaps):
         parts.append(f"incomplete, with {pluralize(open_gaps, 'gap')}")
@@ -158,6 +160,7 @@ def _format_coverage(services: Sequence[ServiceCoverage]) -> list[str]:
         used = "yes" if entry.is_used else "no"
         rows.append((entry.service, used, str(entry.fault_count), entry.data, reasons[0]))
         rows += [("", "", "", "", reason) for reason in reasons[1:]]
+
     widths = [max(len(row[column]) for row in rows) + 2 for column in range(4)]
     reason_width = max(_MIN_REASON_WIDTH, finding_text.LINE_WIDTH - sum(widths))
     wrapper = textwrap.TextWrapper(
@@ -182,10 +185,10 @@ def _describe_error(run: RunResult) -> list[str]:
 
 def count_cases(reports: Sequence[CaseReport]) -> str:
     """Return a phrase such as "12 cases: 11 passed, 1 failed"."""
-    seconds = sum(report.is_second for report in reports)
-    total = pluralize(len(reports), "case") + (f" ({seconds} with two faults)" if seconds else "")
+    doubles = sum(report.is_second for report in reports)
+    total = pluralize(len(reports), "case") + (f" ({doubles} with two faults)" if doubles else "")
     counts = Counter(report.status for report in reports)
-    statuses = ", ".join(f"{counts[it]} {it}" for it in SYMBOLS if counts[it])
+    statuses = ", ".join(f"{counts[status]} {status}" for status in SYMBOLS if counts[status])
     return f"{total}: {statuses}" if reports else total
 
 
@@ -193,10 +196,11 @@ def format_text(report: SweepReport) -> str:
     """Return the report for a terminal. New findings and gaps come last, to stay on the screen."""
     lines = [*_format_coverage(report.coverage), ""] if report.coverage else []
     sections = finding_text.group_by_request(report.findings, report.requests)
-    for section in sorted(sections, key=lambda it: bool(it.new)):
+    for section in sorted(sections, key=lambda section: bool(section.new)):
         lines += [*finding_text.format_section(section), ""]
+
     for first, *others in _group_undecided(report.cases):
-        more = f", and {pluralize(len(others), 'more case')}" * bool(others)
+        more = f", and {pluralize(len(others), 'more case')}" if others else ""
         lines += [f"{first.status.upper()}  {first.description}{more}", f"  {first.summary}"]
         lines += [f"  {line}" for line in first.remedy.splitlines()]
         if first.directory:
@@ -204,6 +208,7 @@ def format_text(report: SweepReport) -> str:
         if first.reproduce:
             lines.append(f"  Reproduce: {first.reproduce}")
         lines.append("")
+
     has_failure = bool(report.error) or any(
         finding.accepted_reason is None for finding in report.findings
     )
@@ -221,13 +226,13 @@ def list_junit_tests(report: SweepReport) -> list[JUnitTest]:
     """Return a test for each case and for each gap. Those that are accepted are skipped."""
     tests = [
         JUnitTest(
-            it.description,
-            _JUNIT_TAGS.get(it.status, "skipped"),
-            it.status,
-            it.summary or it.status,
-            it.reproduce,
+            case.description,
+            _JUNIT_TAGS.get(case.status, "skipped"),
+            case.status,
+            case.summary or case.status,
+            case.reproduce,
         )
-        for it in report.mark_accepted()
+        for case in report.mark_accepted()
     ]
     if report.error:
         details = "\n".join(_describe_error(report.error))
@@ -239,15 +244,20 @@ def render_page(name: str, report: SweepReport) -> str:
     """Return the HTML page, for a directory two levels below the results directory."""
     cases = report.mark_accepted()
     undecided = _group_undecided(report.cases)
-    labels = (it.request for it in cases)
+    labels = (case.request for case in cases)
     sections = finding_text.group_by_request(report.findings, report.requests, labels)
-    bugs = [bug for it in sections for bug in it.new]
-    bugs.sort(key=lambda it: report.findings.index(it.main))
-    bugs += (bug for it in sections for bug in it.accepted)
-    anchors = {it.description: f"undecided-{i}" for i, its in enumerate(undecided) for it in its}
+    bugs = [bug for section in sections for bug in section.new]
+    bugs.sort(key=lambda bug: report.findings.index(bug.main))
+    bugs += (bug for section in sections for bug in section.accepted)
+
+    # Each case links to its group of undecided cases, or to the first bug that it shows.
+    anchors: dict[str, str] = {}
+    for index, group in enumerate(undecided):
+        anchors |= {case.description: f"undecided-{index}" for case in group}
     for index, bug in reversed(list(enumerate(bugs))):
-        anchors |= {case: f"finding-{index}" for it in bug.findings for case in it.cases}
-    saved = (it.directory for it in report.findings if it.directory)
+        anchors |= {case: f"finding-{index}" for finding in bug.findings for case in finding.cases}
+
+    saved = (finding.directory for finding in report.findings if finding.directory)
     template = create_jinja_env().get_template("sweep.html.j2")
     return template.render(
         style=Markup(read_stylesheet()),
@@ -263,7 +273,7 @@ def render_page(name: str, report: SweepReport) -> str:
         bugs=bugs,
         undecided=undecided,
         anchors=anchors,
-        plotted={it for it in saved if (report.results_dir / it / "sequence.svg").is_file()},
+        plotted={run for run in saved if (report.results_dir / run / "sequence.svg").is_file()},
         symbols=SYMBOLS,
         race_note=finding_text.RACE_NOTE,
         under_load=finding_text.UNDER_LOAD,

@@ -56,7 +56,8 @@ from weaklink.harness.report.plots.transaction_graph import TransactionGraphPane
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-WIDTH, HEIGHT = 1008.0, 504.0  # In points; 1400 x 700 pixels.
+WIDTH = 1008.0  # In points; 1400 pixels.
+HEIGHT = 504.0  # 700 pixels.
 _MARGIN = 22.0
 _LABEL_WIDTH = 116.0  # The width of the lane labels.
 _BAR_HEIGHT = 17.0
@@ -173,7 +174,11 @@ class _AnomalyPlot:
     def _time_to_x(self, time: Nanos) -> float:
         """Convert a time to an x coordinate, clamped to the plotted time range."""
         start, end = self.window
-        return self.left if time < start else self.right if time > end else self.scale(time)
+        if time < start:
+            return self.left
+        if time > end:
+            return self.right
+        return self.scale(time)
 
     def _draw_header(self, title: str, sentence: Sequence[str], notes: Sequence[str]) -> None:
         """Draw the title, the lines of the anomaly's description (`sentence`), and notes."""
@@ -252,12 +257,21 @@ class _AnomalyPlot:
         color = OUTCOME_COLORS[bar.call.outcome]
         half_height = _BAR_HEIGHT / 2 if is_bold else _BAR_HEIGHT / 2 - 3
         is_red = is_violation or index in self.anomaly.similar_ops
-        edge_color, line_width = (
-            (RED, 2.6) if is_red else (TEXT_COLOR, 1.1) if is_bold else ("none", 0.0)
-        )
+        if is_red:
+            edge_color = RED
+            line_width = 2.6
+        elif is_bold:
+            edge_color = TEXT_COLOR
+            line_width = 1.1
+        else:
+            edge_color = "none"
+            line_width = 0.0
         is_response_ignored = index in self.anomaly.optional_ops and not is_violation
         alpha = 1.0 if is_bold else 0.45
-        zorder = 4.0 if is_violation else 3.0 if is_bold else 2.0
+        zorder = 3.0 if is_bold else 2.0
+        if is_violation:
+            zorder = 4.0
+
         make_shape = _make_arrow_bar if bar.is_open else _make_rounded_bar
         patch = make_shape(
             bar.x0, bar.x1, y, half_height, color, edge_color, line_width, alpha, zorder
@@ -274,15 +288,17 @@ class _AnomalyPlot:
     def _draw_bar_label(self, bar: OperationBar, y: float, is_bold: bool) -> None:
         """Draw an operation's text inside or above its bar, which is centered at height `y`."""
         label_y = y - _BAR_HEIGHT / 2 - _ROW_HEIGHT * (bar.text_row + 0.5)
+        is_inside = bar.text_row < 0
+        outside_color = TEXT_COLOR if is_bold else MUTED_COLOR
         self.axes.text(
             bar.text_x,
-            y if bar.text_row < 0 else label_y,
+            y if is_inside else label_y,
             bar.text,
             size=BAR_FONT_SIZE,
             ha="center",
             va="center",
             weight="bold" if is_bold else "normal",
-            color="black" if bar.text_row < 0 else TEXT_COLOR if is_bold else MUTED_COLOR,
+            color="black" if is_inside else outside_color,
             zorder=6,
         )
         if bar.text_row > 0:
@@ -318,7 +334,7 @@ class _AnomalyPlot:
         axes = self.axes
         y = self.lanes_bottom
         axes.plot([self.left, self.right], [y, y], color=MUTED_COLOR, lw=0.9)
-        ticks = [(t, x) for t, x in zip(self.scale.times, self.scale.xs, strict=True)][1:-1]
+        ticks = list(zip(self.scale.times, self.scale.xs, strict=True))[1:-1]
         last_right = self.left - 40
         last_text = ""
         for time, x in ticks:
@@ -333,10 +349,12 @@ class _AnomalyPlot:
                 axes.text(x, y + 12, text, size=8, ha="center", va="center", color=MUTED_COLOR)
                 last_right = x + label_width / 2
                 last_text = text
-        for (a, xa), (b, xb) in itertools.pairwise(ticks) if self.timed else ():
-            text = format_duration(b - a)
-            if measure_text(text, 7.5) + 12 <= xb - xa:
-                self._draw_gap_label(text, xa, xb, y + 26)
+
+        if self.timed:
+            for (start, start_x), (end, end_x) in itertools.pairwise(ticks):
+                text = format_duration(end - start)
+                if measure_text(text, 7.5) + 12 <= end_x - start_x:
+                    self._draw_gap_label(text, start_x, end_x, y + 26)
 
     def _draw_gap_label(self, text: str, x0: float, x1: float, y: float) -> None:
         """Mark the interval from `x0` to `x1` on the time axis, and label it with `text`."""

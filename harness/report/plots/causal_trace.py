@@ -30,7 +30,8 @@ from weaklink.harness.store.causal_trace import TraceStep
 WIDTH = 1008.0
 MARGIN = 22.0
 LEFT = 112.0
-MAX_LANE_WIDTH, MAX_LANES_WIDTH = 44.0, 330.0  # For one node, and for all nodes together.
+MAX_LANE_WIDTH = 44.0  # For one node.
+MAX_LANES_WIDTH = 330.0  # For all nodes together.
 LINE_HEIGHT = 12.5
 ROW_GAP = 8.0
 FONT_SIZE = 8.5
@@ -197,7 +198,12 @@ def _elide_nested(text: str, max_depth: int = 2) -> str:
     result = ""
     depth = 0
     for char in text:
-        depth -= char in ")]}"
-        result += char if depth < max_depth else "" if result.endswith("…") else "…"
-        depth += char in "([{"
+        if char in ")]}":
+            depth -= 1
+        if depth < max_depth:
+            result += char
+        elif not result.endswith("…"):
+            result += "…"
+        if char in "([{":
+            depth += 1
     return result

@@ -117,6 +117,7 @@ def draw_dependency_graph(
     nodes = select_graph_nodes(anomaly, calls)
     cycle = find_shortest_cycle(anomaly)
     edges = _select_edges(anomaly, nodes)
+
     title = "Dependencies that form a contradiction" if cycle else "The operations involved"
     axes.text(left, top + 8, title, size=10.5, weight="bold", va="center")
     note = "arrows show the required order of operations"
@@ -131,6 +132,7 @@ def draw_dependency_graph(
         va="center",
         color=MUTED_COLOR,
     )
+
     legend_height = _draw_legend(axes, edges, left, right, bottom)
     area = (left, top + 68, right, bottom - legend_height - 42)
     boxes = lay_out_nodes(nodes, edges, calls, len(cycle), area)
@@ -140,20 +142,24 @@ def draw_dependency_graph(
     positions = dict(anomaly.position_labels)
     for edge, curve in zip(edges, curves, strict=True):
         _draw_arrow(axes, edge, curve, boxes, (edge.source, edge.target) in cycle_edges)
-    labeled = [(e, c) for e, c in zip(edges, curves, strict=True) if e.label or len(edges) <= 6]
+    labeled = [
+        (edge, curve)
+        for edge, curve in zip(edges, curves, strict=True)
+        if edge.label or len(edges) <= 6
+    ]
     for edge, curve in labeled:  # With many edges, the legend alone explains those without labels.
         visible_part = _clip_to_boxes(curve, boxes[edge.source], boxes[edge.target])
         occupied = [*boxes.values(), *labels]
         other_curves = [_subdivide(other, 4) for other in curves if other is not curve]
         labels.append(_draw_edge_label(axes, edge, visible_part, occupied, other_curves, area))
+
     for node, box in boxes.items():
-        style = (
-            VIOLATION_STYLE
-            if node == anomaly.violating_op
-            else IGNORED_RESPONSE_STYLE
-            if node in anomaly.optional_ops
-            else DEFAULT_NODE_STYLE
-        )
+        if node == anomaly.violating_op:
+            style = VIOLATION_STYLE
+        elif node in anomaly.optional_ops:
+            style = IGNORED_RESPONSE_STYLE
+        else:
+            style = DEFAULT_NODE_STYLE
         _draw_node(axes, calls[node], box, style, positions.get(node, ""))
 
 
@@ -197,8 +203,10 @@ def _lay_out_by_invocation(
         x = left + (right - left) * (i + 0.5) / len(columns)
         for j, node in enumerate(column):
             fraction = j / (count - 1) if count > 1 else 0.5
-            w = min(_measure_node(calls[node]), (right - left) * (0.46 if columns[1:] else 0.7))
-            boxes[node] = BoundingBox(x, middle + height * (fraction - 0.5), w, _NODE_HEIGHT)
+            width = min(
+                _measure_node(calls[node]), (right - left) * (0.46 if len(columns) > 1 else 0.7)
+            )
+            boxes[node] = BoundingBox(x, middle + height * (fraction - 0.5), width, _NODE_HEIGHT)
     return boxes
 
 
@@ -422,7 +430,8 @@ def _compute_route_cost(
     for point in curve:
         cost += 10.0 * sum(box.contains(point, 6) for box in boxes)
         x, y = point
-        cost += 5.0 * (x < left or x > right or y < top - 8 or y > bottom + 8)
+        if x < left or x > right or y < top - 8 or y > bottom + 8:
+            cost += 5.0
     for other in earlier_curves:  # Overlapping curves are hard to tell apart.
         near = sum(
             abs(p[0] - q[0]) + abs(p[1] - q[1]) < 10 for p in curve[4:17] for q in other[4:17]

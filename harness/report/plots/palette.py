@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-TEXT_COLOR, MUTED_COLOR, GRID_COLOR, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1242F"
+TEXT_COLOR = "#1B2430"
+MUTED_COLOR = "#565F6A"
+GRID_COLOR = "#C9CFD6"
+RED = "#D1242F"
 OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
 _FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
     "partition": "#E9DCA0",

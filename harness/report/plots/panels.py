@@ -183,11 +183,12 @@ def list_display_events(history: History) -> list[NemesisEvent]:
 
 def _sanitize_event(event: NemesisEvent) -> NemesisEvent:
     """Return a copy of a nemesis event whose text fields are safe to display in a plot."""
-    shape = (
-        sanitize_line(event.description)
-        if event.state
-        else format_unquoted(event.description, 40) * bool(event.description)
-    )
+    if event.state:
+        shape = sanitize_line(event.description)
+    elif event.description:
+        shape = format_unquoted(event.description, 40)
+    else:
+        shape = ""
     return replace(
         event, f=sanitize_line(event.f), description=shape, reason=sanitize_line(event.reason)
     )
@@ -311,7 +312,7 @@ def _draw_band_label(
     candidates = (
         text,
         *map(sanitize_line, band.short_labels),
-        truncate_to_width(text, inner_width, 7.5) * (inner_width > 24),
+        truncate_to_width(text, inner_width, 7.5) if inner_width > 24 else "",
     )
     text = next(
         (candidate for candidate in candidates if measure_text(candidate, 7.5) <= inner_width), ""

@@ -32,7 +32,9 @@ ROW_GAP = 9.0
 PADDING = 4.0
 MIN_LABEL_WIDTH = 300.0
 LOG_WIDTH = 400.0
-STUB_COLOR, LOG_BACKGROUND, HEAL_BACKGROUND = "#0B5CAD", "#F1F3F5", "#DDF1E0"
+STUB_COLOR = "#0B5CAD"
+LOG_BACKGROUND = "#F1F3F5"
+HEAL_BACKGROUND = "#DDF1E0"
 _RIGHT = WIDTH - MARGIN
 
 
@@ -52,11 +54,12 @@ class _Row(NamedTuple):
 def plot_item_sequence(path: Path, sequence: ItemSequence) -> None:
     """Write a sequence diagram as SVG at `path`, and as PNG next to it."""
     steps = sequence.steps
-    actors = (node for it in steps if not _spans_diagram(it) for node in it.nodes)
-    stubs = {it.nodes[-1] for it in steps if it.kind is SequenceStepKind.STUB_CALL}
+    actors = (node for step in steps if not _spans_diagram(step) for node in step.nodes)
+    stubs = {step.nodes[-1] for step in steps if step.kind is SequenceStepKind.STUB_CALL}
     nodes = sorted(dict.fromkeys(actors), key=lambda node: (node != CLIENTS, node in stubs))
     lane = (_RIGHT - LEFT) / len(nodes)
     xs = {node: LEFT + lane * (index + 0.5) for index, node in enumerate(nodes)}
+
     with canvas.use_plot_style():
         rows = [_lay_out(step, xs) for step in steps]
         bottom = TOP + sum(row.height + ROW_GAP for row in rows)
@@ -65,16 +68,21 @@ def plot_item_sequence(path: Path, sequence: ItemSequence) -> None:
         title = f"What happened to {sequence.item}"
         title = canvas.truncate_to_width(title, _RIGHT - MARGIN, 14, "bold")
         axes.text(MARGIN, 26, title, size=14, weight="bold")
+
         for node, x in xs.items():
             axes.plot([x, x], [TOP - 14, bottom - ROW_GAP], color=GRID_COLOR, lw=1.2, zorder=0)
-            label = sanitize_line(node) + " (stub)" * (node in stubs)
+            label = sanitize_line(node)
+            if node in stubs:
+                label += " (stub)"
             label = canvas.truncate_to_width(label, lane - 12, 10, "bold")
             box = {"boxstyle": "round,pad=0.4", "fc": "white", "ec": MUTED_COLOR}
             axes.text(x, TOP - 24, label, size=10, weight="bold", ha="center", bbox=box)
+
         y = TOP
         for row in rows:
             _draw_row(axes, row, y, xs)
             y += row.height + ROW_GAP
+
         footer = "Time runs downward, not to scale. A gray box is a log line."
         if sequence.omitted:
             footer += f" Not shown: {pluralize(sequence.omitted, 'step')}."
@@ -91,10 +99,11 @@ def _lay_out(step: SequenceStep, xs: Mapping[str, float]) -> _Row:
     if _spans_diagram(step):
         width = (_RIGHT - LEFT) * 0.85  # The text may be bold.
         lines = canvas.wrap_to_width(step.text, width, FONT_SIZE, 3)
-        width = max((canvas.measure_text(it, FONT_SIZE, "bold") for it in lines), default=0)
+        width = max((canvas.measure_text(line, FONT_SIZE, "bold") for line in lines), default=0)
         centers = [xs[node] for node in step.nodes if node in xs] or [LEFT]
         x = min((min(centers) + max(centers) - width) / 2, _RIGHT - 8 - width)
         return _Row(step, max(LEFT + 8, x), lines, [])
+
     left = min(xs[node] for node in step.nodes)
     right = max(xs[node] for node in step.nodes)
     limit = max(right - left - 16, MIN_LABEL_WIDTH) if right > left else LOG_WIDTH
@@ -103,7 +112,9 @@ def _lay_out(step: SequenceStep, xs: Mapping[str, float]) -> _Row:
     lines, response_lines = (
         canvas.wrap_to_width(text, limit, FONT_SIZE, 3) for text in (label, step.response)
     )
-    width = max((canvas.measure_text(it, FONT_SIZE) for it in lines + response_lines), default=0)
+    width = max(
+        (canvas.measure_text(line, FONT_SIZE) for line in lines + response_lines), default=0
+    )
     x = max(LEFT + PADDING, min((left + right - width) / 2, _RIGHT - PADDING - width))
     return _Row(step, x, lines, response_lines)
 
@@ -116,8 +127,11 @@ def _draw_row(axes: Axes, row: _Row, top: float, xs: Mapping[str, float]) -> Non
     weight = "bold" if step.kind in (kinds.FAULT, kinds.VIOLATION) else "normal"
     arrow_y = top + LINE_HEIGHT * len(row.lines) + PADDING
     time_y = arrow_y if is_arrow else top + row.height / 2
-    time = "by " * (step.kind is kinds.LOG) + format_time(step.time)
+    time = format_time(step.time)
+    if step.kind is kinds.LOG:
+        time = f"by {time}"
     axes.text(LEFT - 8, time_y, time, ha="right", va="center", color=MUTED_COLOR)
+
     if is_arrow:
         style = {"arrowstyle": "-|>", "color": color, "lw": 1.5, "shrinkA": 0, "shrinkB": 0}
         style["linestyle"] = "--" if step.kind is kinds.COMPLETION else "-"
@@ -129,10 +143,15 @@ def _draw_row(axes: Axes, row: _Row, top: float, xs: Mapping[str, float]) -> Non
         fills = {kinds.FAULT: get_fault_color("kill"), kinds.HEAL: HEAL_BACKGROUND}
         fill = (fills | {kinds.VIOLATION: RED}).get(step.kind, LOG_BACKGROUND)
         axes.fill_between(span, top, top + row.height, color=fill, lw=0)
+
     backdrop = {"fc": "white", "lw": 0, "pad": 0.5} if is_arrow else None
     for index, line in enumerate([*row.lines, *row.response_lines]):
-        is_above_arrow = is_arrow and index < len(row.lines)
-        offset = 0 if is_above_arrow else 2 * PADDING if is_arrow else PADDING
+        if not is_arrow:
+            offset = PADDING
+        elif index < len(row.lines):  # The request is above the arrow, and the response below.
+            offset = 0
+        else:
+            offset = 2 * PADDING
         y = top + LINE_HEIGHT * (index + 0.5) + offset
         axes.text(
             row.x, y, line, size=FONT_SIZE, color=color, weight=weight, va="center", bbox=backdrop

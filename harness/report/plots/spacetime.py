@@ -54,7 +54,9 @@ IDLE_GAP_DIVISOR = 10  # A gap longer than a tenth of the plotted time is drawn 
 
 WIDTH = 1008.0
 MARGIN = 22.0
-LEFT, RIGHT = 80.0, WIDTH - MARGIN  # The horizontal extent of the lifelines.
+# The horizontal extent of the lifelines.
+LEFT = 80.0
+RIGHT = WIDTH - MARGIN
 HEADER_HEIGHT = 72.0
 FOOTER_HEIGHT = 18.0
 # The heights of rows with text, rows without text, and breaks in the time axis.
@@ -142,12 +144,18 @@ def _limit_messages(
         endpoints = record.by, record.message.dest
         kind = (*endpoints, str(record.message.body.get("type")), record.received is None)
         is_during_op = any(
-            c.served_by in endpoints and c.invoke.time <= record.sent <= c.end_time
-            for c in counterexample
+            call.served_by in endpoints and call.invoke.time <= record.sent <= call.end_time
+            for call in counterexample
         )
-        rank = 0 if is_during_op else 1 if kind not in seen_kinds else 2
+        if is_during_op:
+            rank = 0
+        elif kind not in seen_kinds:
+            rank = 1
+        else:
+            rank = 2
         ranked.append((rank, end - record.sent if rank == 2 else record.sent, len(ranked), record))
         seen_kinds.add(kind)
+
     selected = list(client_messages[:MAX_MESSAGES])
     lifelines: set[NodeId] = set().union(*map(_get_endpoints, selected))
     for rank, _, _, record in sorted(ranked, key=lambda item: item[:3]):
@@ -208,9 +216,9 @@ def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[A
         micro_op[1]
         for txn in lists
         for micro_op in txn
-        if isinstance(micro_op, list) and micro_op[1:]
+        if isinstance(micro_op, list) and len(micro_op) > 1
     ]
-    subjects = set(_iter_scalars(keys or values if key is None else key))
+    subjects = set(_iter_scalars((keys or values) if key is None else key))
     names = ", ".join(sorted(map(format_unquoted, subjects)))
     return f"the messages between nodes about {'key ' if keys else ''}{names}", subjects
 
@@ -483,7 +491,13 @@ class _SpacetimePlot:
 def _lifeline_sort_key(name: NodeId) -> tuple[int, int, str]:
     """Return a key that sorts clients first, then nodes by number, then services."""
     number = int(name[1:]) if name[1:].isdecimal() else -1
-    return 0 if is_client(name) else 1 if number >= 0 else 2, number, name
+    if is_client(name):
+        group = 0
+    elif number >= 0:
+        group = 1
+    else:
+        group = 2
+    return group, number, name
 
 
 def _format_message(record: LoggedMessage, max_width: float) -> str:

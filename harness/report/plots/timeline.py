@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 MAX_OPS = 20_000
 _MAX_VECTOR_BARS = 1_500  # More bars are rasterized within the SVG.
-_LANE_HEIGHT, _COMPACT_LANE_HEIGHT = 14.0, 9.0  # In points.
+_LANE_HEIGHT = 14.0  # In points.
+_COMPACT_LANE_HEIGHT = 9.0
 
 
 def plot_timeline(

@@ -105,7 +105,7 @@ def test_cycle_includes_the_violating_op() -> None:
 
 def make_read_history(builder: Any, count: int) -> History:
     for i in range(count):
-        type_ = FAIL if i == 7 else INFO if i == 9 else "ok"
+        type_ = {7: FAIL, 9: INFO}.get(i, "ok")
         builder.add_op(i, "read", None, i * MS, i * MS + MS, type_)
     history: History = builder.build_history()
     return history

@@ -49,7 +49,7 @@ def exchange(label: str, kind: StepKind = StepKind.WRITE, status: str = "") -> l
 
 
 def observe(*exchanges: list[StepEvent]) -> RequestObservation:
-    steps = tuple(event for it in exchanges for event in it)
+    steps = tuple(event for events in exchanges for event in events)
     return RequestObservation(REQUEST, ClientReply(201), steps=steps)
 
 
@@ -153,7 +153,10 @@ def test_table_that_nearly_every_request_writes_ranks_last() -> None:
 def test_findings_of_a_large_request_fit_on_one_screen() -> None:
     tables = tuple(f"table_with_a_long_name_{i}" for i in range(20))
     report = make_report(
-        *(make_result(*map(missing, tables), outcome=it) for it in list(EffectOutcome) * 5)
+        *(
+            make_result(*map(missing, tables), outcome=outcome)
+            for outcome in list(EffectOutcome) * 5
+        )
     )
     report = report._replace(requests=[RequestSummary(REQUEST.label, tables, tables, tables, True)])
 
@@ -161,7 +164,9 @@ def test_findings_of_a_large_request_fit_on_one_screen() -> None:
     assert len(lines) <= 34 and max(map(len, lines)) <= LINE_WIDTH
     assert lines[3].startswith("DOUBLED")
     page = render_page("shop", report)
-    assert all(it.description in page for it in report.cases) and str(missing(tables[-1])) in page
+    assert (
+        all(case.description in page for case in report.cases) and str(missing(tables[-1])) in page
+    )
 
 
 def test_junit_skips_only_the_cases_whose_findings_are_all_accepted() -> None:
@@ -169,7 +174,7 @@ def test_junit_skips_only_the_cases_whose_findings_are_all_accepted() -> None:
     worse = make_result(missing("audit"), missing("orders"))
     failed = make_result(missing("audit"), code="unpaid")
     report = make_report(known, worse, failed, accepted=accept_results(known))
-    assert [it.tag for it in list_junit_tests(report)] == ["skipped", "failure", "failure"]
+    assert [test.tag for test in list_junit_tests(report)] == ["skipped", "failure", "failure"]
     assert f"Beyond what is accepted: {missing('orders')}" in format_text(report)
 
 
@@ -179,14 +184,14 @@ def test_diagram_omits_reads_and_repetitions_but_keeps_errors() -> None:
     loop = (exchange("UPDATE a") + exchange("UPDATE b")) * 30
     arrows = list_arrows(observe(*reads, poll, exchange("SELECT x", StepKind.READ, "40001"), loop))
     labels = ["SELECT x", "error 40001 to SELECT x", "UPDATE a (30 times)", "UPDATE b (30 times)"]
-    assert [it.label for it in arrows] == labels and len(arrows[0].preceding) == 51
+    assert [arrow.label for arrow in arrows] == labels and len(arrows[0].preceding) == 51
 
 
 def test_diagram_aligns_steps_and_folds_those_that_agree() -> None:
     writes = [exchange(f"UPDATE {i}") for i in range(100)]
     diagram = build_diagram(observe(*writes), observe(*writes[:50], *writes[49:-1]))
-    shown = [row for it in diagram.sections if not it.summary for row in it.rows]
-    different = [[it and it.label for it in row[:2]] for row in shown if row.is_different]
+    shown = [row for section in diagram.sections if not section.summary for row in section.rows]
+    different = [[arrow and arrow.label for arrow in row[:2]] for row in shown if row.is_different]
     assert different == [[None, "UPDATE 49"], ["UPDATE 99", None]] and len(shown) < 20
 
 
