@@ -80,7 +80,9 @@ class DrainQueuesGenerator(Struct, frozen=True):
         assert self.pending is not None
         if event.type == OK and event.value is not None:
             value = str(event.value)
-            repeats_left = self.repeats_left - (value in self.seen_values)
+            repeats_left = self.repeats_left
+            if value in self.seen_values:
+                repeats_left -= 1
             if repeats_left:
                 return DrainQueuesGenerator(
                     self.keys, None, repeats_left, self.seen_values | {value}

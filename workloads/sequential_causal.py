@@ -75,7 +75,8 @@ def build_sequential_workload(
     """
     subkey_count = options.parts
     read_ratio = options.read_ratio
-    last_key, unvisited_nodes = 0, iter(nodes)
+    last_key = 0
+    unvisited_nodes = iter(nodes)
 
     def next_op(ctx: gen.Context) -> Op:
         nonlocal last_key

@@ -137,7 +137,8 @@ class ZnodeOpGenerator:
         invocation = self._pending.pop(event.process, None)
         if invocation is None:
             return
-        self._successes[event.f] += event.type == OK
+        if event.type == OK:
+            self._successes[event.f] += 1
         if event.f == "sync" and event.type == OK:
             self._synced_nodes[event.process] = invocation.node
         elif event.f not in ("sync", "close"):
@@ -228,9 +229,11 @@ class ZnodeOpGenerator:
         rng = self._rng
         version = self.tree.versions.get(path, 0)
         roll = rng.random()
-        return (
-            ANY_VERSION if roll < 0.5 else version if roll < 0.9 else version + rng.choice((-1, 1))
-        )
+        if roll < 0.5:
+            return ANY_VERSION
+        if roll < 0.9:
+            return version
+        return version + rng.choice((-1, 1))
 
     def _random_multi(self) -> list[MultiSubOp]:
         """Return two to four random operations for a ZooKeeper `multi` transaction.

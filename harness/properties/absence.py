@@ -100,7 +100,10 @@ def question_absence(
         return None
     if all(isinstance(result, list) for result in results):
         return None
-    by_members = {frozenset(it) if isinstance(it, dict) else None: it for it in results}
+
+    by_members = {
+        frozenset(result) if isinstance(result, dict) else None: result for result in results
+    }
     if control is None or control.answer.error is not None:
         reason = f" ({control.answer.error})" if control else ""
         message = f"the response for an absent record could not be observed{reason}"
@@ -151,10 +154,13 @@ def _suggest_declaration(
     prop: QueryProperty, found: Sequence[QueryLookup], control: QueryLookup
 ) -> str:
     """Return the remedy for a lookup whose control also seems to find a record."""
-    if line := "" if prop.query.value_path else _describe_absence(prop, found, control):
+    if not prop.query.value_path and (line := _describe_absence(prop, found, control)):
         return f"If that response means that the record is absent, add `{line}` to the query."
+
     looked_up = {equality_key(found[-1].fields.get(name)) for name in prop.lookup_fields}
-    others = (name for name, it in found[-1].fields.items() if equality_key(it) not in looked_up)
+    others = (
+        name for name, value in found[-1].fields.items() if equality_key(value) not in looked_up
+    )
     field = next(others, "FIELD")
     return (
         "Compare a member that only an existing record has, as with "
@@ -172,6 +178,7 @@ def _describe_absence(
     )
     absent = list_members(control.answer.value)
     records = [list_members(lookup.answer.value) for lookup in found]
+
     ranks: dict[str, tuple[bool, bool]] = {}
     for path in dict.fromkeys(path for members in (absent, *records) for path in members):
         value = absent.get(path)
@@ -184,8 +191,8 @@ def _describe_absence(
             continue
         # A member that records have too may be a timestamp, so one that they lack is better.
         values = [members.get(path) for members in records]
-        is_unlike_records = any((it is None) != (value is None) for it in values)
-        ranks[line] = is_unlike_records, any(it != value for it in values)
+        is_unlike_records = any((other is None) != (value is None) for other in values)
+        ranks[line] = is_unlike_records, any(other != value for other in values)
     return max(ranks, key=ranks.__getitem__, default="")
 
 

@@ -378,17 +378,20 @@ def _assess_contains_each(
             return [parse_like(element, example) for element in elements]
         return elements
 
-    elements, initial = read_elements(answer), read_elements(baseline)
+    elements = read_elements(answer)
+    initial = read_elements(baseline)
     if answer.path_missing:
         return shape_error(counting.assess_elements(prop, states, [], initial))
     if elements is None:
         return shape_error()
+
     initial_keys = set(map(equality_key, initial or ()))
     added = [element for element in elements if equality_key(element) not in initial_keys]
     # Initial values may have any type, but initial objects or rows show the shape of all elements.
     records = [element for element in elements if isinstance(element, (dict, list))]
     if not result_shapes.are_comparable(added or records, sent):
         return shape_error()
+
     assessment = counting.assess_elements(prop, states, elements, initial)
     if assessment.status is not AssessmentStatus.HOLDS and added:
         as_numbers = counting.assess_elements(
@@ -452,7 +455,11 @@ def _question_records(
 ) -> dict[int, Assessment]:
     """Return a question, by index, for each lookup whose apparent record may be an absent one."""
     if_found = AssessmentStatus.WRONG if prop.expect is Emptiness.EMPTY else AssessmentStatus.HOLDS
-    found = {index: lookups[index] for index, it in enumerate(assessments) if it.status is if_found}
+    found = {
+        index: lookups[index]
+        for index, assessment in enumerate(assessments)
+        if assessment.status is if_found
+    }
     if found and absence.needs_control(prop):
         is_control_found = (
             control is not None
@@ -538,7 +545,8 @@ def _describe_wrong_lookups(
     The property's query ran `total` times, once for each acknowledged operation. `wrong` lists the
     queries with a wrong result, each with its own assessment. The message describes the first one.
     """
-    (lookup, first), fraction = wrong[0], f"{len(wrong):,} of {total:,}"
+    lookup, first = wrong[0]
+    fraction = f"{len(wrong):,} of {total:,}"
     suffix = f" ({fraction} in all)" if len(wrong) > 1 else ""
     return replace(
         first,

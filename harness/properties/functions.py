@@ -150,14 +150,15 @@ def assess_function(
     initial = decode_report(baseline).comparisons
     assessments = []
     for comparison in report.comparisons:
-        before = next((it for it in initial if _is_same_kind(it, comparison)), None)
-        initial = [it for it in initial if it is not before]
+        before = next((earlier for earlier in initial if _is_same_kind(earlier, comparison)), None)
+        initial = [earlier for earlier in initial if earlier is not before]
         assessment = _assess_comparison(prop, comparison, evaluation, log, before)
         if comparison.outline:
             query = to_query_property(prop, comparison, log)
             outlines = comparison.outline, before.outline if before else None
             assessment = question_partial_list(query, assessment, *outlines, remedy=_PAGE_REMEDY)
         assessments.append(assessment)
+
     compared = [assessment.compared for assessment in assessments]
     if not compared and report.observed:
         compared = [report.assertions]
@@ -166,7 +167,12 @@ def assess_function(
     raised = QueryAnswer(error=report.error or None, failure=report.error_kind)
     if error := assess_error(prop, raised):
         assessments.append(replace(error, distance=_ASSERTION_DISTANCE))
-    problems = (it for status in _SEVERITY for it in assessments if it.status is status)
+    problems = (
+        assessment
+        for status in _SEVERITY
+        for assessment in assessments
+        if assessment.status is status
+    )
     return replace(
         next(problems, HOLDS),
         distance=sum(assessment.distance for assessment in assessments),
@@ -175,8 +181,8 @@ def assess_function(
 
 
 def _is_same_kind(left: ValueComparison, right: ValueComparison) -> bool:
-    keys = {(it.operation, it.field, it.values is None) for it in (left, right)}
-    return len(keys) == 1
+    has_same_subject = (left.operation, left.field) == (right.operation, right.field)
+    return has_same_subject and (left.values is None) == (right.values is None)
 
 
 def _assess_failed_assertion(failure: FailedAssertion, passed: int) -> Assessment:
@@ -228,7 +234,8 @@ def _assess_comparison(
     name = comparison.operation
     states = log.classify(name, evaluation.asked, evaluation.returned)
     if comparison.values is None:
-        count, initial = (parse_like(it and it.count, 0) for it in (comparison, baseline))
+        count = parse_like(comparison.count, 0)
+        initial = parse_like(baseline.count if baseline else None, 0)
         if not is_number(count):
             return _shape_error(
                 f"`assert_count` expects a number, but got {show_value(count)}",
@@ -237,6 +244,7 @@ def _assess_comparison(
         return counting.assess_count(
             counted, states, count, initial if is_number(initial) else None
         )
+
     field = counted.counted_field
     if states.succeeded and not select_field(states.succeeded, field):
         fields = _list_fields(name, log)
@@ -250,6 +258,7 @@ def _assess_comparison(
             f"{', '.join(fields) or 'none'}",
             advice,
         )
+
     sent = select_field([*states.acknowledged, *states.open], field)
     before = baseline.values if baseline else None
     initial_keys = set(map(equality_key, before or ()))
@@ -260,13 +269,16 @@ def _assess_comparison(
             f"{name}.{field}, such as {show_value(sent[0])}",
             f'pass one value for each record, such as `[row["{field}"] for row in rows]`',
         )
+
     assessment = counting.assess_elements(counted, states, comparison.values, before)
     offending = set(map(equality_key, assessment.related_values))
-    related = [
-        call.invoke.index
-        for call in (log.calls(name) if offending else ())
-        if equality_key(get_fields(call).get(field)) in offending
-    ]
+    related = []
+    if offending:
+        related = [
+            call.invoke.index
+            for call in log.calls(name)
+            if equality_key(get_fields(call).get(field)) in offending
+        ]
     hint = _HINTS.get(assessment.hint, "")
     return replace(assessment, related_field=(name, field), related_ops=related, hint=hint)
 

@@ -44,7 +44,7 @@ def reject_expressions(
         operations: The parsed operations.
     """
     names = "|".join(map(re.escape, operations))
-    known = {"unique", COUNT_FIELD}.union(*(it.fields for it in operations.values()))
+    known = {"unique", COUNT_FIELD}.union(*(operation.fields for operation in operations.values()))
     fields = "|".join(map(re.escape, sorted(known)))
     braced = re.compile(rf"{_EXPRESSION_START}(?:(?:{names})[.\[)]|(?:{fields})\s*[-+*/%.)])")
     bare = re.compile(rf"{_EXPRESSION_START}(?:{names})\.(?:{fields})\b")

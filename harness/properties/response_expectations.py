@@ -98,7 +98,9 @@ def _may_mean_status(request: ServiceRequest, expect: Any) -> bool:
         return str(expect) == "0"
     values = list(expect.values()) if isinstance(expect, Mapping) else expect
     values = values if values and isinstance(values, list) else [expect]
-    return request.kind is RequestKind.HTTP and all(_STATUS.fullmatch(str(it)) for it in values)
+    return request.kind is RequestKind.HTTP and all(
+        _STATUS.fullmatch(str(value)) for value in values
+    )
 
 
 def check_response(

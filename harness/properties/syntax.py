@@ -220,7 +220,12 @@ class PropertyQuery(StubQuery):
         expect = self.expect
         if isinstance(expect, Emptiness) and command in _MISSING_KEY_REPLIES:
             reply = _MISSING_KEY_REPLIES[command]
-            present = "string" if command == "TYPE" else "{min: 1}" if reply == 0 else "{min: -1}"
+            if command == "TYPE":
+                present = "string"
+            elif reply == 0:
+                present = "{min: 1}"
+            else:
+                present = "{min: -1}"
             return (
                 f"{command} replies {reply} if it finds nothing, so its result is never empty; "
                 f"write, for example, `expect: {reply if expect is Emptiness.EMPTY else present}`"
@@ -508,7 +513,10 @@ def _have_same_url(*requests: ServiceRequest) -> bool:
     """Return whether all are HTTP requests for one URL, ignoring the names of placeholders."""
     if any(request.kind is not RequestKind.HTTP for request in requests):
         return False
-    urls = {(it.service, re.sub(r"\{[^{}]*\}", "{}", getattr(it, it.method))) for it in requests}
+    urls = {
+        (request.service, re.sub(r"\{[^{}]*\}", "{}", getattr(request, request.method)))
+        for request in requests
+    }
     return len(urls) == 1
 
 
@@ -532,21 +540,38 @@ def _check_references(
         elif name != parsed.for_each:
             message = f"a query can refer to only one operation, not {parsed.for_each} and {name}"
             yield OptionError(path, message, OptionCode.CONFLICT)
+
     preceding = parsed.query.preceding if isinstance(parsed.query, ChainedQuery) else ()
     for index, earlier in enumerate(preceding):
         for name in earlier.capture.keys() & parsed.lookup_fields:
             message = f"{{{parsed.for_each}.{name}}} has the same name; choose another"
             yield OptionError((kind, index, "capture", name), message, OptionCode.CONFLICT)
+
     if parsed.distinct and not (parsed.for_each or isinstance(expect, ExpectEach)):
         message = "requires `expect: {contains_each: ...}`, or a lookup"
         yield OptionError((kind, *position, "distinct"), message, OptionCode.CONFLICT)
     path = (kind, *position, "expect")
+    yield from _check_expected_references(parsed, path)
+
+    if operations is None:
+        return
+    expected = expect.contains_each if isinstance(expect, ExpectEach) else expect
+    for reference_path, name, field in (*in_request, *_find_references(expected, path)):
+        is_count = field == COUNT_FIELD and not (parsed.for_each or isinstance(expect, ExpectEach))
+        if not is_count or name not in operations:
+            yield from check_reference(reference_path, f"{name}.{field}", operations)
+
+
+def _check_expected_references(parsed: QueryProperty, path: OptionPath) -> Iterator[OptionError]:
+    """Yield an error for each placeholder in `expect`, at `path`, that does not suit the query."""
+    expect = parsed.expect
     if isinstance(expect, ExpectEach) and parsed.for_each:
         message = (
             f"the query is sent once per {parsed.for_each} operation, so `expect` must be a "
             "single value"
         )
         yield OptionError(path, message, OptionCode.CONFLICT)
+
     reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
     if reference and reference[2] != COUNT_FIELD and not parsed.for_each:
         yield OptionError(path, f'expected {{contains_each: "{expect}"}}')
@@ -558,19 +583,14 @@ def _check_references(
         if parsed.for_each not in ("", name):
             message = f"a query can refer to only one operation, not {parsed.for_each} and {name}"
             yield OptionError(nested_path, message)
+
+    # Placeholders such as {unique}, {a|b} and {1..9} generate values only in operations.
     if isinstance(expect, str) and re.fullmatch(r"\{(\w+|[\w-]+(\|[\w-]+)+|\d+\.\.\d+)\}", expect):
         message = (
             'a property can expect only fields of operations, as in "{OPERATION.FIELD}"; to expect '
             f"this exact text, write {{equals: {expect!r}}}"
         )
         yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
-    if operations is None:
-        return
-    expected = expect.contains_each if isinstance(expect, ExpectEach) else expect
-    for reference_path, name, field in (*in_request, *_find_references(expected, path)):
-        is_count = field == COUNT_FIELD and not (parsed.for_each or isinstance(expect, ExpectEach))
-        if not is_count or name not in operations:
-            yield from check_reference(reference_path, f"{name}.{field}", operations)
 
 
 def _find_references(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str, str]]:

@@ -90,9 +90,14 @@ class PropertyMonitor:
             or (assessment.has_shape and not self._is_shape_known)
             or (assessment.compared > 0 and not self.compared)
         )
-        has_failed = assessment.status is AssessmentStatus.FAILED
-        self.evaluated = max(self.evaluated + (not has_failed), evaluation.evaluated)
-        self.failed = max(self.failed + has_failed, evaluation.failed)
+
+        if assessment.status is AssessmentStatus.FAILED:
+            self.failed += 1
+        else:
+            self.evaluated += 1
+        # A history omits most evaluations, so the recorded ones carry the totals.
+        self.evaluated = max(self.evaluated, evaluation.evaluated)
+        self.failed = max(self.failed, evaluation.failed)
         self.compared = max(self.compared, assessment.compared)
         self._is_shape_known |= assessment.has_shape
         self._last = PropertyConclusion(assessment, evaluation)
@@ -293,10 +298,12 @@ class EventuallyMonitor(PropertyMonitor):
         """
         is_relapse = self._holding_since is not None
         self._holding_since = None
-        self._relapses += is_relapse
+        if is_relapse:
+            self._relapses += 1
         self._timeout = progress_timeout(self._property, assessment)
         if is_relapse and self._relapses == 1:
             self._started = evaluation.asked
+
         is_progress = is_relapse or assessment.distance < self._min_distance
         if is_progress or self._last_progress is None:
             is_progress = True
@@ -305,6 +312,7 @@ class EventuallyMonitor(PropertyMonitor):
         elif evaluation.asked - self._last_progress >= self._timeout:
             self.conclusion = PropertyConclusion(assessment, evaluation)
             return True
+
         waited = evaluation.asked - (self._started or 0)
         if waited and waited >= self._total_timeout():
             if assessment.status is AssessmentStatus.WRONG and self._relapses < 2:

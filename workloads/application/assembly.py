@@ -47,7 +47,7 @@ def select_client_service(system: MultiServiceSystem, options: Mapping[str, Any]
         requests = list(chain.from_iterable(route_operations(system, options).requests.values()))
     raise_errors(errors)
     if requests:
-        receivers = (it.service for it in requests if it.kind is not RequestKind.RUN)
+        receivers = (request.service for request in requests if request.kind is not RequestKind.RUN)
         system.assign_clients(service or next(receivers, ""), uses_builtin_clients=False)
     elif "command" in options or is_user_class(options.get("name", "")):
         system.assign_clients(service or system.find_front_end(), uses_builtin_clients=False)
@@ -78,7 +78,11 @@ class ApplicationWorkload:
         if code:
             from weaklink.workloads.application.users import runtime
 
-            names = [it.name for it in code.operations] or list(requests) or list(system.supports)
+            names = (
+                [operation.name for operation in code.operations]
+                or list(requests)
+                or list(system.supports)
+            )
             self._python = runtime.PythonRuntime(system, code, self._queries, frozenset(names))
             if code.operations:
                 self.clients = self._python

@@ -56,9 +56,13 @@ def add_default_headers(request: RequestT, headers: Mapping[str, str]) -> Reques
         return request
     changes: dict[str, Any] = {}
     if isinstance(request, ChainedQuery):
-        changes["preceding"] = tuple(add_default_headers(it, headers) for it in request.preceding)
+        changes["preceding"] = tuple(
+            add_default_headers(earlier, headers) for earlier in request.preceding
+        )
     if request.kind is RequestKind.HTTP:
         overridden = {name.lower() for name in request.headers}
-        defaults = {name: it for name, it in headers.items() if name.lower() not in overridden}
+        defaults = {
+            name: value for name, value in headers.items() if name.lower() not in overridden
+        }
         changes["headers"] = {**defaults, **request.headers}
     return replace(request, **changes)

@@ -97,7 +97,8 @@ class SessionKeeper:
         """Abandon any attempt that is in progress, and forget the session."""
         if self._attempt:
             self._attempt.cancel()
-        self._attempt, self._anonymous = None, HttpSession()
+        self._attempt = None
+        self._anonymous = HttpSession()
 
 
 def _is_usable(result: HttpSession | str) -> bool:
@@ -122,7 +123,7 @@ async def log_in(
     trace_step("login")
     fields = await capture_values(sender, requests, values, session, are_secret=True)
     trace_step("logged in")
-    session.complete_login({LOGIN_PREFIX + name: it for name, it in fields.items()}, requests)
+    session.complete_login({LOGIN_PREFIX + name: value for name, value in fields.items()}, requests)
     return session
 
 

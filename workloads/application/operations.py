@@ -101,7 +101,10 @@ def _route_template(
         known_names += request.capture
     raise_errors(errors)
     marked = {**headers, REPEATABLE_REQUEST_HEADER: "true"}
-    return tuple(add_default_headers(it, marked if it.retry_for else headers) for it in resolved)
+    return tuple(
+        add_default_headers(request, marked if request.retry_for else headers)
+        for request in resolved
+    )
 
 
 class OperationClients:
@@ -121,7 +124,8 @@ class OperationClients:
             read_operations=frozenset(),  # Even a GET may write.
             timeout=timeout,
             operation_timeouts={
-                name: timeout + sum(it.retry_for + timeout for it in listed if it.retry_for)
+                name: timeout
+                + sum(request.retry_for + timeout for request in listed if request.retry_for)
                 for name, listed in requests.items()
             },
         )
@@ -184,7 +188,9 @@ class ServiceClient:
     async def log_in(self, operations: Sequence[str]) -> str:
         """Log in ahead of these operations. See `ScriptedClient`."""
         try:
-            await self._sessions.get_session([it for f in operations for it in self._requests[f]])
+            await self._sessions.get_session(
+                [request for name in operations for request in self._requests[name]]
+            )
         except DefiniteFailureError as error:
             return str(error.args[-1])
         return ""

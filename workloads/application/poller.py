@@ -177,14 +177,17 @@ class PropertyPoller:
         await asyncio.gather(*(self._poll_eventually(*pair) for pair in pairs))
         self._eventual = [prop for prop, monitor in pairs if monitor.has_passed]
         for _, monitor in pairs:
-            for op in () if monitor.has_passed else self._withheld[monitor]:
-                self._on_observation(op)
+            if not monitor.has_passed:
+                for op in self._withheld[monitor]:
+                    self._on_observation(op)
         await asyncio.gather(*(self._evaluate(*pair) for pair in self._always))
         is_violated = any(self._is_violated(*pair) for pair in self._always)
         return len(self._eventual) == len(pairs) and not is_violated
 
     def _record_baselines(self) -> None:
-        for prop in () if self._has_recorded_baselines else self._properties:
+        if self._has_recorded_baselines:
+            return
+        for prop in self._properties:
             if answer := self._baselines.get(prop.name):
                 baseline = Evaluation(EvaluationPhase.BASELINE, 0, 0, answer)
                 self._on_observation(encode_evaluation(prop, baseline))
@@ -253,7 +256,9 @@ class PropertyPoller:
 
     async def _let_always_settle(self) -> None:
         """Wait for the settling period of the `always` properties that are not yet violated."""
-        periods = [it.settle for it, monitor in self._always if not self._is_violated(it, monitor)]
+        periods = [
+            prop.settle for prop, monitor in self._always if not self._is_violated(prop, monitor)
+        ]
         await asyncio.sleep(max(periods, default=0) / SECOND)
 
     def _is_violated(self, prop: Property, monitor: AlwaysMonitor) -> bool:

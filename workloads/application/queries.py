@@ -197,14 +197,15 @@ def _find_stub(stubs: Mapping[str, QueryableStub], query: StubQuery) -> Queryabl
             message = f"expected the name of a stub: {suggest_spelling(query.service, list(stubs))}"
             raise OptionError(("service",), message, OptionCode.UNKNOWN_NAME)
         stubs = {query.service: stubs[query.service]}
-    matching = [it for it in stubs.values() if query.selector in (it.name, *it.routes)]
+    matching = [stub for stub in stubs.values() if query.selector in (stub.name, *stub.routes)]
     if not matching:
-        known = [name for it in stubs.values() for name in (*it.routes, it.name)]
+        known = [name for stub in stubs.values() for name in (*stub.routes, stub.name)]
         hint = suggest_spelling(query.selector, known)
         message = f"there is no route or stub {query.selector!r}: {hint}"
         raise OptionError(path, message, OptionCode.UNKNOWN_NAME)
     if len(matching) > 1:
-        message = f"required, because {' and '.join(it.name for it in matching)} have this route"
+        names = " and ".join(stub.name for stub in matching)
+        message = f"required, because {names} have this route"
         raise OptionError(("service",), message, OptionCode.MISSING_KEY)
     return matching[0]
 
@@ -264,7 +265,7 @@ def _to_query_error(error: DefiniteFailureError | IndeterminateError) -> QueryEr
     code = str(error.args[0])
     if code.startswith("status-"):
         return QueryError.from_status(describe_failure(error), int(code.removeprefix("status-")))
-    message = error.args[-1] if error.args[1:] else describe_failure(error)
+    message = error.args[-1] if len(error.args) > 1 else describe_failure(error)
     if isinstance(error, DeclaredFailureError):
         return QueryError(message, QueryFailure.DECLARED)
     if code in _SERVED_CODES:

@@ -28,7 +28,9 @@ def extract_input(values: Mapping[str, Any], source: str) -> dict[str, Any]:
     {'id': 7}
     """
     prefix = f"{source}."
-    return {key.removeprefix(prefix): it for key, it in values.items() if key.startswith(prefix)}
+    return {
+        key.removeprefix(prefix): value for key, value in values.items() if key.startswith(prefix)
+    }
 
 
 class SampledOperation(Protocol):
@@ -132,7 +134,9 @@ class OperationSampler:
             if OWNER in fields:
                 values[OWNER] = fields[OWNER]
             if f"{source}.{ALL_FIELDS}" in template.expressions.values():
-                values |= {f"{source}.{key}": it for key, it in fields.items() if "." not in key}
+                values |= {
+                    f"{source}.{key}": value for key, value in fields.items() if "." not in key
+                }
         for name, text in template.composed_fields.items():
             values[name] = compose_field(text, values)
         return values

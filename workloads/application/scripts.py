@@ -51,8 +51,8 @@ def derive_scripts(
     """Return the scripts by name: "pay", and "pay#2" for its second alternative."""
     scripts: dict[str, OperationScript] = {}
     enabled = [name for name, operation in operations.items() if operation.weight]
-    all_reads = [it for it in _add_dependencies(enabled, operations) if it in read_only]
-    for name in sorted(enabled, key=lambda it: it in read_only):
+    all_reads = [name for name in _add_dependencies(enabled, operations) if name in read_only]
+    for name in sorted(enabled, key=lambda name: name in read_only):
         if any(name in script.reads for script in scripts.values()):
             continue
         required = _add_dependencies([name], operations)
@@ -60,7 +60,9 @@ def derive_scripts(
         for read in all_reads:
             if read != name and operations[read].dependencies <= {*required, *reads}:
                 reads.append(read)
-        count = 1 + max((it.count("|") for it in operations[name].expressions.values()), default=0)
+
+        expressions = operations[name].expressions.values()
+        count = max((len(expression.split("|")) for expression in expressions), default=1)
         for index in range(min(count, MAX_ALTERNATIVES)):
             key = f"{name}#{index + 1}" if index else name
             scripts[key] = OperationScript(required, tuple(reads), index)

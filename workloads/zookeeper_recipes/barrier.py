@@ -380,13 +380,14 @@ class BarrierRounds:
         if thread >= len(self._participants):
             return
         participant = self._participants[thread]
-        participant.failures += event.type != OK
+        if event.type != OK:
+            participant.failures += 1
         if participant.f == "enter":
             participant.f = "compute" if event.type == OK else "enter"
         elif participant.f == "compute" and event.type != INFO:
             participant.f = "leave"
         else:
-            participant.round = participant.round + 1
+            participant.round += 1
             participant.f = "enter"
 
     def _has_work_left(self, thread: int) -> bool:

@@ -439,10 +439,11 @@ class LockOpGenerator:
         if event.type == INFO:
             self._remaining_ops.pop(process, None)
         elif event.f == self.acquire_f:
-            self.acquired_count += event.type == OK
-            self._remaining_ops[process] = (
-                [*self._critical_ops, self.release_f] if event.type == OK else []
-            )
+            if event.type == OK:
+                self.acquired_count += 1
+                self._remaining_ops[process] = [*self._critical_ops, self.release_f]
+            else:
+                self._remaining_ops[process] = []
         elif self._remaining_ops.get(process):
             self._remaining_ops[process] = self._remaining_ops[process][1:]
 

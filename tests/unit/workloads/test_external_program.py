@@ -78,7 +78,8 @@ class FakeServiceStore:
     def acquire(self, op: Op, is_buggy: bool) -> Op:
         if self.holder not in (None, op.process) and not is_buggy:
             return fail(op, "busy")
-        self.holder, self.token = op.process, self.token + 1
+        self.holder = op.process
+        self.token += 1
         return ok(op, self.token)
 
     def release(self, op: Op, is_buggy: bool) -> Op:

@@ -18,7 +18,8 @@ def run_final_reads(stale_reads: int) -> list[Op]:
 
     def respond(op: Op, rng: Random) -> Op:
         nonlocal n2_reads
-        n2_reads += op.node == "n2"
+        if op.node == "n2":
+            n2_reads += 1
         return ok(op, [1] if op.node == "n2" and n2_reads <= stale_reads else [1, 2])
 
     workload: Any = build_workload(build_set_workload, nodes=("n1", "n2", "n3"), rng=Random(1))

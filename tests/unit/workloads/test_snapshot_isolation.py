@@ -44,7 +44,8 @@ class LaggingReplicas:
         self.unreplicated: list[tuple[int, Any]] = []
 
     def __call__(self, op: Op, rng: Random) -> Op:
-        (f, key, _), replica = op.value[0], rng.randrange(2)
+        f, key, _ = op.value[0]
+        replica = rng.randrange(2)
         if f == "w":
             self.keys[replica].append(key)
             self.unreplicated.append((1 - replica, key))

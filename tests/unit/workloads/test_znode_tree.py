@@ -36,7 +36,8 @@ class FakeZooKeeperService:
         )
         response = next(m for _, m in self.server.outbox if isinstance(m, FakeZkResponse))
         self.server.outbox.clear()
-        self._session_epochs[client] += op.f == "close"
+        if op.f == "close":
+            self._session_epochs[client] += 1
         if rng.random() < self.timeout_probability:
             return info(op, "timeout") if op.f in WRITES else fail(op, "timeout")
         return fail(op, response.error) if response.error else ok(op, response.value)
@@ -87,7 +88,12 @@ def test_most_operations_succeed_and_each_error_occurs(history):
 def test_written_data_is_unique(history):
     written = []
     for op in get_invocations(history):
-        parts = op.value if op.f == "multi" else [[op.f, *op.value]] if op.f in WRITES else []
+        if op.f == "multi":
+            parts = op.value
+        elif op.f in WRITES:
+            parts = [[op.f, *op.value]]
+        else:
+            continue
         written += [part[2] for part in parts if part[0] in ("create", "setData")]
     assert len(written) == len(set(written)) > 300
 
@@ -132,7 +138,8 @@ def test_sync_is_followed_by_read_on_same_process_and_node(history):
             assert next_op is None or (
                 next_op.f.startswith(("get", "ex")) and next_op.node == op.node
             )
-            pinned += op.node is not UNSET
+            if op.node is not UNSET:
+                pinned += 1
     assert pinned > 5
 
 

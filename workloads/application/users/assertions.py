@@ -154,9 +154,9 @@ class AssertionHooks(threading.local):
         """Finish tracing a statement, and return whether it holds."""
         del self._running[self._running.index(trace) :]
         holds = bool(condition)
-        self.passed += holds
         self.failed = None if holds else trace
         if holds:
+            self.passed += 1
             self._on_pass(trace)
         return holds
 

@@ -89,7 +89,9 @@ class UserClientFactory:
         """The settings for the driver. Its timeout is never reached, as that would lose fields."""
         longest_s = max(map(self.get_timeout_s, self.operations), default=0)
         return ClientSettings(
-            read_operations=frozenset(it.name for it in self.operations.values() if it.read_only),
+            read_operations=frozenset(
+                operation.name for operation in self.operations.values() if operation.read_only
+            ),
             timeout=round(2 * (longest_s + RESTART_TIMEOUT_S) * SECOND),
             slow_start=True,  # A user stays logged in after an indeterminate operation.
         )
@@ -125,9 +127,8 @@ class UserClientFactory:
             return
         key = name, locate_exception(error)
         is_unexplained = outcome.code == UNEXPLAINED_EXCEPTION and not outcome.status
-        self._exception_counts[key] += (
-            is_unexplained and may_be_bug(error) and name not in self._succeeded
-        )
+        if is_unexplained and may_be_bug(error) and name not in self._succeeded:
+            self._exception_counts[key] += 1
         if is_certainly_bug(error) or self._exception_counts[key] >= MAX_UNEXPLAINED_EXCEPTIONS:
             raise make_code_error(error, f"the operation {name}")
 

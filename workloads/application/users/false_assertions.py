@@ -38,11 +38,14 @@ def relate_assertion_to_errors(
         return replace(outcome, is_served=False)
     if find_untracked_error_status(requests, result, in_any_variable=True):
         return replace(outcome, is_served=False, is_error_handled=True)
+
     outcomes = [exchange.classify() for exchange in exchanges]
-    handled = []
+    handled = []  # For each error that may explain the assertion, whether the code handled it.
     for index, (exchange, error) in enumerate(zip(exchanges, outcomes, strict=True)):
         later = list(zip(exchanges, outcomes, strict=True))[index + 1 :]
-        is_repeated = any(it.identity == exchange.identity and end.type == OK for it, end in later)
+        is_repeated = any(
+            other.identity == exchange.identity and end.type == OK for other, end in later
+        )
         if error.is_served or (is_repeated and error.needs_login):
             continue
         if exchange.is_resent:
@@ -68,14 +71,22 @@ def find_untracked_error_status(
     `in_any_variable`, the other local variables count too.
     """
     assert result.error is not None
-    tracked = [it.response.status_code for it in requests.exchanges[:] if it.response]
+    tracked = [
+        exchange.response.status_code for exchange in requests.exchanges[:] if exchange.response
+    ]
     operands = result.failed_assertion.operands if result.failed_assertion else []
     statuses = [value for source, value in operands if source.endswith((".status_code", ".status"))]
     names = re.findall(r"\w+", result.failed_assertion.source) if result.failed_assertion else []
     for frame, _ in walk_tb(result.error.__traceback__):
-        for name, value in frame.f_locals.items() if is_instrumented(frame) else ():
+        if not is_instrumented(frame):
+            continue
+        for name, value in frame.f_locals.items():
             members = getattr(value, "__dict__", {})
             if "headers" in members and (in_any_variable or name in names):
                 statuses.append(members.get("status_code", members.get("status")))
-    untracked = (it for it in statuses if isinstance(it, int) and it < 600 and it not in tracked)
+    untracked = (
+        status
+        for status in statuses
+        if isinstance(status, int) and status < 600 and status not in tracked
+    )
     return next((status for status in untracked if not is_served_status(status)), 0)

@@ -146,7 +146,7 @@ class RequestLog:
         }
         outcomes = []
         for index, (exchange, outcome) in enumerate(results):
-            later = [it for it, _ in results[index + 1 :]]
+            later = [other for other, _ in results[index + 1 :]]
             is_retried = outcome.type != OK and last_success.get(exchange.identity, -1) > index
             is_rejected_read = outcome.is_read and outcome.type == FAIL and outcome.is_served
             if is_retried and outcome.code != SUSPECTED_ERROR:
@@ -170,19 +170,19 @@ class RequestLog:
         *earlier, last = self.exchanges[:]
         if last.response is None or last.is_accepted:
             return None
-        if any(it.request.url.path == last.request.url.path for it in earlier):
+        if any(exchange.request.url.path == last.request.url.path for exchange in earlier):
             return None
         response = last.parse_response()
         if "next" in last.response.links:
             return ListOutline(size, {"headers.link": "rel=next"})
         members = list_members(response.body).items()
-        paths = (path for path, it in members if isinstance(it, list) and len(it) == size)
+        paths = (path for path, value in members if isinstance(value, list) and len(value) == size)
         return next((outline_list(response, path) for path in paths), None)
 
     def find_login_paths(self) -> set[str]:
         """Return the paths of the writes whose responses set a cookie."""
         return {
-            it.request.url.path.rstrip("/")
-            for it in self.exchanges
-            if it.is_write and it.response and "set-cookie" in it.response.headers
+            exchange.request.url.path.rstrip("/")
+            for exchange in self.exchanges
+            if exchange.is_write and exchange.response and "set-cookie" in exchange.response.headers
         }

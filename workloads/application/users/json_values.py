@@ -93,4 +93,4 @@ def is_opaque_object(value: Any) -> bool:
     [True, False, False, False]
     """
     is_data = isinstance(value, Mapping | Set | list | tuple | int | float | None)
-    return not is_data and not any("__str__" in vars(it) for it in type(value).__mro__[:-1])
+    return not is_data and not any("__str__" in vars(base) for base in type(value).__mro__[:-1])

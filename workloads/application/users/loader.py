@@ -49,7 +49,10 @@ class _InstrumentingFinder:
         spec = PathFinder.find_spec(name, path)
         if not (spec and spec.origin and isinstance(spec.loader, SourceFileLoader)):
             return None
-        root = Path(spec.origin).parents[name.count(".") + bool(spec.submodule_search_locations)]
+        depth = name.count(".")
+        if spec.submodule_search_locations:  # A package's origin is its __init__.py.
+            depth += 1
+        root = Path(spec.origin).parents[depth]
         is_local = str(root) in self._directories and not name.startswith("weaklink.")
         if name != self._name and not is_local:
             return None

@@ -67,27 +67,53 @@ def classify_operation(
     outcomes = requests.list_outcomes()
     outcome = combine_outcomes(outcomes)
     if (error or outcome.type != OK) and not (assertion or is_read_only):
-        resent = (it.classify() for it in requests.exchanges[:] if it.is_resent)
+        resent = (exchange.classify() for exchange in requests.exchanges[:] if exchange.is_resent)
         if unresolved := find_indeterminate_attempt(resent):
             return replace(unresolved, needs_login=outcome.needs_login)
     if isinstance(error, Rejected | Indeterminate):
         return _apply_declaration(error, outcome)
     if outcome.type == OK and error is None:
         return outcome
+
     if outcome.type == OK:
         outcome = RequestOutcome(INFO)
     # A response to a read can give the code a URL for another client.
-    has_only_read = all(it.is_read for it in outcomes) and any(it.type == OK for it in outcomes)
+    has_only_read = all(sent.is_read for sent in outcomes) and any(
+        sent.type == OK for sent in outcomes
+    )
     if is_read_only:
         outcome = replace(outcome, type=FAIL)
     elif uses_other_clients or (has_only_read and not outcome.is_served):
         outcome = replace(outcome, type=INFO)
     if error is None or (outcome.code == SUSPECTED_ERROR and outcome.needs_login):
         return outcome
+
     detail = assertion or describe_user_exception(error)
     detail += f"; after {outcome.code}: {outcome.detail}" if outcome.code else ""
     if assertion:
         return replace(outcome, code=ASSERTION_FAILED, detail=detail)
+    return _explain_exception(
+        error,
+        outcome,
+        detail,
+        requests,
+        is_read_only=is_read_only,
+        is_strict=is_strict,
+        uses_other_clients=uses_other_clients,
+    )
+
+
+def _explain_exception(
+    error: BaseException,
+    outcome: RequestOutcome,
+    detail: str,
+    requests: RequestLog,
+    *,
+    is_read_only: bool,
+    is_strict: bool,
+    uses_other_clients: bool,
+) -> RequestOutcome:
+    """Attribute an exception to a failed request or to an outage, or else mark it unexplained."""
     if is_strict and outcome.code.startswith("status-5"):
         # The application's own error kept the assertions from being evaluated.
         return replace(outcome, code=UNEXPLAINED_EXCEPTION, detail=detail, is_served=True)

@@ -225,7 +225,7 @@ class PropertyRun:
         calls: list[StubCall] = []
 
         def fetch() -> list[StubCall]:
-            received = [it for it in self._context.stub_calls[:] if it.service == service]
+            received = [call for call in self._context.stub_calls[:] if call.service == service]
             calls.extend(deepcopy(received[len(calls) :]))  # A property may read in a loop.
             return calls[:]
 
@@ -437,7 +437,7 @@ class PropertyEvaluator:
         """Return the answer of one call, and whether its user lost a login or a connection."""
         if self._session is None:
             population = self._target.users.population
-            self._session_count = self._session_count + 1
+            self._session_count += 1
             self._session = UserSession(population, self._target.urls, 0, REQUEST_TIMEOUT_S)
             self._session.seed_random(f"property/{self._property.name}/{self._session_count}")
         session = self._session
@@ -448,8 +448,11 @@ class PropertyEvaluator:
         finally:
             if activity.is_abandoned:
                 self.close()
+
         self._raise_if_bug(result)
-        problems = list(filter(None, (it.find_problem() for it in activity.requests.exchanges[:])))
+        problems = list(
+            filter(None, (exchange.find_problem() for exchange in activity.requests.exchanges[:]))
+        )
         self._has_revealed_urls |= run._has_revealed_urls
         kind = self._classify_exception(activity, result.error)
         failure = run._query_error or _find_request_failure(problems)
@@ -461,8 +464,9 @@ class PropertyEvaluator:
             status := find_untracked_error_status(activity.requests, result)
         ):
             failure = QueryAnswer(error=f"status {status}", failure=QueryFailure.UNSERVED)
+
         is_library_error = kind is not QueryFailure.SERVED and not failure
-        needs_new_user = is_library_error or any(it.needs_login for it in problems)
+        needs_new_user = is_library_error or any(problem.needs_login for problem in problems)
         if needs_new_user or (run._query_error and not session.is_started):
             self.close()
         if failure:  # The function may have taken the error for data.
@@ -514,7 +518,7 @@ def _find_request_failure(problems: list[RequestOutcome]) -> QueryAnswer | None:
         if not problem.is_served:
             error = f"{problem.code}: {problem.detail}"
             return QueryAnswer(error=error, failure=_classify_outage(problem.code))
-    suspect = next((it for it in problems if it.code == SUSPECTED_ERROR), None)
+    suspect = next((problem for problem in problems if problem.code == SUSPECTED_ERROR), None)
     return QueryAnswer(suspect.detail, suspected_error=suspect.condition) if suspect else None
 
 
@@ -552,5 +556,5 @@ def _find_local_operations(error: BaseException) -> list[int]:
     values = [
         value for frame, _ in walk_tb(error.__traceback__) for value in frame.f_locals.values()
     ]
-    indexes = (it._history_index for it in values if type(it) is OperationRecord)
+    indexes = (value._history_index for value in values if type(value) is OperationRecord)
     return sorted({index for index in indexes if index is not None})

@@ -151,5 +151,7 @@ class PythonRuntime:
             base_url = node_url(system.service_of(home), http_addresses[home])
             if not base_url.startswith(("http://", "https://")):
                 base_url = f"http://{http_addresses[home].endpoint('client')}"
-        by_node = {name: node_url(system.service_of(name), it) for name, it in listening.items()}
+        by_node = {
+            name: node_url(system.service_of(name), node) for name, node in listening.items()
+        }
         return ServiceUrls(home, base_url, by_node, system.services, detours)

@@ -160,7 +160,7 @@ class Activity:
         response = exchanges[-1].response if exchanges else None
         if (
             response
-            and any(it.request.method not in SAFE_METHODS for it in (response, *response.history))
+            and any(hop.request.method not in SAFE_METHODS for hop in (response, *response.history))
             and trace.is_about_status(response.status_code)
         ):
             self.status_checks += 1
@@ -352,9 +352,13 @@ class UserSession:
         self.activity = Activity(0)
         self.login_paths: Collection[str] = ()
         self.ignores_request_timeouts = False
-        self.is_started = self._is_initialized = False
+        self.is_started = False
+        self._is_initialized = False
+
         self.user = user = object.__new__(population.user_class)
-        user._weaklink_session, user.number, user.random = self, number, Random()
+        user._weaklink_session = self
+        user.number = number
+        user.random = Random()
         user.http = self._http = _TrackingClient(
             urls.base_url, _TrackingTransport(self, request_timeout_s), population
         )

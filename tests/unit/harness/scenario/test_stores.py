@@ -41,7 +41,7 @@ def compare(
     times = TimeFrame(START.timestamp(), now.timestamp(), now.timestamp() + 5)
     formatter = ValueFormatter(times, lambda text: text.replace("open sesame", "${WORD}"))
     old, new = (
-        TableContents(len(rows), count_rows([tuple(it.items()) for it in rows], EMPTY_TABLE))
+        TableContents(len(rows), count_rows([tuple(row.items()) for row in rows], EMPTY_TABLE))
         for rows in (before, after)
     )
     changes = TableComparer("db", "t", formatter, lambda _: False).compare(old, new)
@@ -75,11 +75,19 @@ def test_values_are_short_scalars_without_secrets() -> None:
 @pytest.mark.parametrize("elapsed_s", [0, 1, 60, 7201])
 @pytest.mark.parametrize(
     "encode",
-    [lambda it: it, str, datetime.date, datetime.timestamp, lambda it: int(it.timestamp()) * 10**9],
+    [
+        lambda moment: moment,
+        str,
+        datetime.date,
+        datetime.timestamp,
+        lambda moment: int(moment.timestamp()) * 10**9,
+    ],
 )
 def test_times_do_not_depend_on_when_the_request_was_sent(elapsed_s: int, encode: Any) -> None:
     now = START + timedelta(seconds=elapsed_s)
-    old, new = ({"at": encode(it), "expires": encode(it + MONTH)} for it in (START, now))
+    old, new = (
+        {"at": encode(moment), "expires": encode(moment + MONTH)} for moment in (START, now)
+    )
     assert compare([], [new], now) == [RowChange({"at": CURRENT_TIME, "expires": "<in about 30d>"})]
     assert compare([old], [new], now) == []
     extended = new | {"expires": encode(START + 3 * MONTH)}
@@ -130,10 +138,10 @@ def test_sqlite_shows_only_commits_and_leaves_the_files_alone(
     reader = SqliteReader(LocalSqliteSource([str(tmp_path)], [], False), lambda _: False)
 
     def read() -> list[Any]:
-        files = {it: it.read_bytes() for it in tmp_path.iterdir()}
+        files = {path: path.read_bytes() for path in tmp_path.iterdir()}
         tables = asyncio.run(reader.read())
         assert asyncio.run(reader.read()) is tables
-        assert files == {it: it.read_bytes() for it in tmp_path.iterdir()}
+        assert files == {path: path.read_bytes() for path in tmp_path.iterdir()}
         return [row for table in tables.values() for row in table.rows or ()]
 
     with closing(sqlite3.connect(tmp_path / "state", isolation_level=None)) as db:
@@ -210,7 +218,7 @@ def test_identical_idempotent_calls_count_once_in_each_request(requests: str, co
             for method, path, text in map(str.split, requests.split(","))
         ]
         effects = observer.compare(before, asyncio.run(observer.take_snapshot()))
-        assert sum(it.count for it in effects) == count
+        assert sum(change.count for change in effects) == count
 
 
 @pytest.mark.parametrize(

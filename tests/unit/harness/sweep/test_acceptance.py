@@ -41,11 +41,11 @@ KNOWN = make_result(AUDIT, missing("feed", 2), code="property-empty")
 )
 def test_entry_covers_nothing_worse(result: CaseResult, is_accepted: bool) -> None:
     report = make_report(KNOWN, result, accepted=accept_results(KNOWN))
-    new = [it.cases for it in report.findings if it.accepted_reason is None]
+    new = [finding.cases for finding in report.findings if finding.accepted_reason is None]
     assert new == ([] if is_accepted else [(report.cases[1].description,)])
 
     report = make_report(KNOWN, result, accepted=accept_results(KNOWN, result))
-    assert all(it.accepted_reason for it in report.findings)
+    assert all(finding.accepted_reason for finding in report.findings)
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_each_error_has_its_line(tmp_path: Path) -> None:
     """)
     with pytest.raises(PlanError) as caught:
         load_accepted(path)
-    assert [it.location.line for it in caught.value.issues] == [2, 3, 4]
+    assert [issue.location.line for issue in caught.value.issues] == [2, 3, 4]
 
 
 def test_update_reads_the_shards_of_the_last_sweep_and_keeps_reasons(tmp_path: Path) -> None:
@@ -149,6 +149,9 @@ def test_update_reads_the_shards_of_the_last_sweep_and_keeps_reasons(tmp_path: P
     with pytest.raises(UserError, match="--reason"):
         update_accepted_file(str(plan), tmp_path, " ", FindingSelection())
     update = update_accepted_file(str(plan), tmp_path, "new", FindingSelection([REQUEST.label]))
-    tables = {it.reason: [d.table for d in it.deviations] for it in load_accepted(path).differences}
+    tables = {
+        entry.reason: [deviation.table for deviation in entry.deviations]
+        for entry in load_accepted(path).differences
+    }
     assert tables == {"old": ["audit"], "new": ["feed", "mail"]}
     assert update.remaining == ["POST /orders/*/pay: lost"]

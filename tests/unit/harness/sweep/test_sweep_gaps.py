@@ -50,7 +50,7 @@ def test_gap_that_an_earlier_sweep_accepted_must_be_accepted_again() -> None:
     coverage = SweepCoverage(
         recording=ObservedActivity((), NO_TRAFFIC), cases=cases, client_count=1
     )
-    assert [it.is_accepted for it in find_sweep_gaps(coverage, ())] == [False]
+    assert [found.is_accepted for found in find_sweep_gaps(coverage, ())] == [False]
     assert find_sweep_gaps(coverage, [gap.code]) == (gap,)
 
 
@@ -69,14 +69,14 @@ def test_gap_that_an_earlier_sweep_accepted_must_be_accepted_again() -> None:
 def test_missed_write_is_a_gap_if_clients_cause_it_in_every_run(
     kind: StepKind, also_recorded: str, attempts: list[str], is_idle: bool, is_gap: bool
 ) -> None:
-    events = [StepEvent(it, kind, 1) for it in (WRITE, Step("api", "db", also_recorded))]
+    events = [StepEvent(step, kind, 1) for step in (WRITE, Step("api", "db", also_recorded))]
     steps = [[Step("api", "db", label)] for label in attempts]
     codes = list_codes(
         recording=ObservedActivity(events, NO_TRAFFIC),
         idle=ObservedActivity(events if is_idle else ()),
         cases=[PASSED, CaseCoverage(CASE, SweepStatus.NOT_REACHED, missed_attempts=steps)],
     )
-    assert codes == [GapCode.WRITE_NOT_REACHED] * is_gap
+    assert codes == ([GapCode.WRITE_NOT_REACHED] if is_gap else [])
 
 
 def observe(conversations: Sequence[Conversation]) -> ObservedActivity:
@@ -110,7 +110,7 @@ def test_encrypted_upgraded_and_unanswered_requests_are_gaps(
     conversation: Conversation, is_gap: bool
 ) -> None:
     codes = list_codes(recording=observe([conversation]))
-    assert codes == [GapCode.REQUESTS_NOT_DISTINGUISHED] * is_gap
+    assert codes == ([GapCode.REQUESTS_NOT_DISTINGUISHED] if is_gap else [])
 
 
 def test_unknown_protocol_agrees_with_a_model_that_knows_each_request(seeds: Seeds) -> None:
@@ -121,12 +121,13 @@ def test_unknown_protocol_agrees_with_a_model_that_knows_each_request(seeds: See
             rng.choices(verbs, k=rng.choice((1, 2, 8, 9))) for _ in range(rng.randrange(3))
         ]
         requests = [
-            [(b"%s %d" % (verb, rng.randrange(999)), b"ok") for verb in it] for it in connections
+            [(b"%s %d" % (verb, rng.randrange(999)), b"ok") for verb in sent]
+            for sent in connections
         ]
         heartbeats = [(b"ping", b"pong")] * rng.choice((0, 1, 500))
         everything = [*connections, [b"ping"] * len(heartbeats)]
         longest = max(everything, key=len)
-        is_distinct = len(longest) <= 8 and all(it == longest[: len(it)] for it in everything)
+        is_distinct = len(longest) <= 8 and all(sent == longest[: len(sent)] for sent in everything)
 
         codes = list_codes(
             recording=observe([*requests, heartbeats]), idle=observe([heartbeats * 2])

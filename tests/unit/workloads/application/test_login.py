@@ -126,7 +126,7 @@ def test_cookies_ignore_domain_and_secure_but_not_path_and_expiry(server: Server
     cookies = "a=1; Domain=example.com; Secure", "b=2", "c=3; Path=/other"
     server.script.extend([respond(200, *cookies), respond(200, "b=; Max-Age=0"), respond()])
     perform({"get": "/"}, 3)
-    assert [sorted(it.split("; ")) for it in server.header("cookie")[1:]] == [
+    assert [sorted(header.split("; ")) for header in server.header("cookie")[1:]] == [
         ["a=1", "b=2"],
         ["a=1"],
     ]

@@ -196,7 +196,9 @@ def test_explicit_periods_are_not_extended() -> None:
 
 def test_only_surplus_of_stub_calls_is_reported_early() -> None:
     def compensated(t: float) -> list[int]:
-        return [1] if t > 90 else [1, 1] if t else []
+        if t > 90:
+            return [1]
+        return [1, 1] if t else []
 
     assert poll(compensated, {"eventually": EACH_ORDER}).code == "valid"
     calls = {"applied": "POST /charges", "expect": EACH_ORDER["expect"]}

@@ -149,14 +149,14 @@ def test_assertion_agrees_with_brute_force(evaluator: Evaluator, seeds: Seeds, m
     def compare(values: list[int]) -> Function:
         if method == "assert_count":
             return lambda run: run.assert_count("order", [(len(values),)])  # type: ignore[arg-type]
-        return lambda run: getattr(run, method)("order.id", [(it,) for it in values])
+        return lambda run: getattr(run, method)("order.id", [(value,) for value in values])
 
     verdicts = Counter[bool]()
     for seed in seeds(80):
         rng = Random(seed)
         orders = generate_orders(rng)
         initial = rng.choice([[], [50], [50, 50]])
-        added = [it.id or 90 + n for n, it in enumerate(orders) if rng.random() < 0.7]
+        added = [order.id or 90 + n for n, order in enumerate(orders) if rng.random() < 0.7]
         added += rng.choice([[], [], added[:1], [99]])
         assessment = evaluator.assess(compare(initial + added), orders, before=compare(initial))
         is_correct = is_explained(method, orders, added)

@@ -340,7 +340,13 @@ def test_user_logs_in_again_after_its_session_has_expired(
     completions = perform(POST, script, times=2, on_start="self.http.post('/login')")
 
     assert list(map(summarize, completions)) == ["fail status-401", "ok"]
-    assert [it.headers.get("cookie") for it in requests] == [None, None, "sid=a", None, "sid=b"]
+    assert [request.headers.get("cookie") for request in requests] == [
+        None,
+        None,
+        "sid=a",
+        None,
+        "sid=b",
+    ]
 
 
 def test_user_reconnects_after_repeated_exceptions_from_another_client(perform: Perform) -> None:
