@@ -2,7 +2,15 @@
 
 Effects are reduced to counted features, and a feature is compared only if its count is the same in
 every execution without a fault. Sieve masks the state of a cluster in this way (Sun et al., OSDI
-2022, section 3.6). docs/reference/effects.md has the rules.
+2022, section 3.6). docs/reference/effects.md describes the result for users.
+
+For each table and kind of change, the features count:
+
+- the changed rows;
+- for each column, the rows in which it was updated (for other kinds of change: is not null), the
+  rows with non-empty text, with a number, with each value, and with each word;
+- for an updated number, the rows that changed by each amount. The sum of the amounts is a feature
+  too.
 """
 
 from __future__ import annotations
