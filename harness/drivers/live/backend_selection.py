@@ -52,6 +52,7 @@ def select_hosts(
         return ContainerHosts(
             config.system.container_project, directory, reaper, fills_disks=fills_disks
         )
+
     requested = config.hosts
     names = all_node_ids(config.system)
     shares_network = (
@@ -59,8 +60,11 @@ def select_hosts(
         or options.network_backend == NetworkBackend.PROXY
         or options.base_port
     )
-    if requested == "local" and (shares_network or (reason := loopback_nat_unavailable_reason())):
-        return LocalHosts(names, directory, reaper, "" if shares_network else reason)
+    if requested == "local":
+        if shares_network:
+            return LocalHosts(names, directory, reaper, "")
+        if reason := loopback_nat_unavailable_reason():
+            return LocalHosts(names, directory, reaper, reason)
     if requested in ("local", "namespaces"):
         return NamespaceHosts(names, directory, reaper, options.network)
     assert not isinstance(requested, str), f"unknown hosts {requested!r}"
@@ -101,6 +105,7 @@ async def select_fabric(
         from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedFabric
 
         return SimulatedFabric()
+
     names = all_node_ids(config.system)
     is_external = isinstance(config.system, ExternalSystem)
     backend = options.network_backend
@@ -111,12 +116,14 @@ async def select_fabric(
     needs_relays = config.intercepts_requests and hosts.kind != "containers"
     if can_relay and (hosts.kind == "local" or needs_relays):
         return _create_relay_fabric(config, hosts)
+
     if backend == NetworkBackend.AUTO:
         backend = (
             NetworkBackend.PROXY
             if hosts.kind == "local" and not is_external
             else NetworkBackend.NFT
         )
+
     if backend == NetworkBackend.NFT:
         effects: frozenset[str] = getattr(config.nemesis, "disturbs", LINK_EFFECTS)
         reason = await nft_unavailable_reason(hosts) if effects else ""
@@ -126,11 +133,13 @@ async def select_fabric(
             if shaping_effects and not reason
             else ShapingSupport()
         )
+
         # Reliable partitions matter more than delays that may never be asked for.
         keeps_nft = config.has_unplanned_faults and replicas_share_addresses(config.system)
         # Relays are the last resort for delays, because programs can bypass them.
         if can_relay and shaping.no_nfqueue_reason and hosts.kind == "namespaces" and not keeps_nft:
             return _create_relay_fabric(config, hosts)
+
         # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
         can_use_proxy = not is_external and options.network_backend == NetworkBackend.AUTO
         needs_all_effects = not config.has_unplanned_faults and (
@@ -142,6 +151,7 @@ async def select_fabric(
             return NftablesFabric(
                 names, hosts, options.base_port, match_ports=not is_external, shaping=shaping
             )
+
         if options.network_backend == NetworkBackend.NFT or is_external:
             if isinstance(hosts, LocalHosts) and hosts.fallback_reason:
                 reason = f"cannot create network namespaces for the nodes: {hosts.fallback_reason}"

@@ -60,6 +60,7 @@ class CheckpointWorkspace:
                 self._mount_directory()
         else:
             self._take_turn()
+
         self._root.mkdir()
         if snapshot:
             snapshot.restore(self._root)

@@ -68,6 +68,7 @@ async def apply_clock_fault(
     offset = action.delta if isinstance(action, BumpClock) else 0
     delta, period = (action.delta, action.period) if isinstance(action, StrobeClock) else (0, 0)
     await call(clocks_and_timers.write_clock_fault, path, offset, delta, period)
+
     if read_clock is None or before is None:
         return ActionResult(True)
     if isinstance(action, StrobeClock):
@@ -76,14 +77,12 @@ async def apply_clock_fault(
         shift = _compute_offset(await read_clock()) - _compute_offset(before)
     if isinstance(action, ResetClock):
         residual = abs(_compute_offset(before) + shift)
-        reason = (
-            f"the node's clock is still {residual // MS} ms off after the reset"
-            if residual > RESET_TOLERANCE
-            else ""
-        )
-        return ActionResult(
-            not reason, reason, _make_offset_evidence("off_ms", _compute_offset(before))
-        )
+        evidence = _make_offset_evidence("off_ms", _compute_offset(before))
+        if residual > RESET_TOLERANCE:
+            reason = f"the node's clock is still {residual // MS} ms off after the reset"
+            return ActionResult(False, reason, evidence)
+        return ActionResult(True, "", evidence)
+
     if abs(shift) < MS:
         await call(clocks_and_timers.write_clock_fault, path, 0, 0, 0)
         return ActionResult(False, "the node's clock did not change")

@@ -18,6 +18,8 @@ from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import DropLinks, HealLinks, ShapeLinks
 from weaklink.harness.history.node_state import NodeId, NodeState
 
+LENGTH_BYTES = 4  # The size of the length prefix of a message.
+
 
 class ConfigureNode(Struct, frozen=True, tag=True):
     """To a node: its identity and configuration.
@@ -209,7 +211,7 @@ class ControlChannel(asyncio.Protocol):
         """Send a message, or drop it if the pipe is closed."""
         if self._transport is not None:
             body = self._encode(message)
-            self._transport.write(len(body).to_bytes(4, "big") + body)
+            self._transport.write(len(body).to_bytes(LENGTH_BYTES, "big") + body)
 
     def close(self) -> None:
         if self._transport is not None:
@@ -222,11 +224,12 @@ class ControlChannel(asyncio.Protocol):
         """Decode each complete length-prefixed message, and pass it to `on_message`."""
         data = self._buffer + data
         start = 0
-        while start + 4 <= len(data):
-            end = start + 4 + int.from_bytes(data[start : start + 4], "big")
+        while start + LENGTH_BYTES <= len(data):
+            body_start = start + LENGTH_BYTES
+            end = body_start + int.from_bytes(data[start:body_start], "big")
             if end > len(data):
                 break
-            self._on_message(self._decode(data[start + 4 : end]))
+            self._on_message(self._decode(data[body_start:end]))
             start = end
         self._buffer = data[start:]
 

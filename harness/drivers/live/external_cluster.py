@@ -325,6 +325,7 @@ class ExternalCluster(LiveCluster):
         )
         if self.stubs.certificate:
             self.network.interception.terminate_tls(self.stubs.certificate)
+
         if config.records_steps and config.monitors_bypasses and not config.step_faults:
             self._bypass_monitor = self.network.create_bypass_monitor(services)
         if self._bypass_monitor and not await self._bypass_monitor.install_counters():
@@ -336,7 +337,8 @@ class ExternalCluster(LiveCluster):
         monitor = self._bypass_monitor
         if self._config.records_steps and not self._step_faults:
             flows = self.network.interception.list_undecoded_flows()
-            flows += await monitor.list_flows() if monitor else []
+            if monitor:
+                flows += await monitor.list_flows()
             flows += await self._list_blocked_flows()
             is_complete = bool(monitor) or not self.network.can_be_bypassed
             self.roles.on_observation(UndecodedTraffic(tuple(flows), is_complete).to_op())
@@ -366,6 +368,7 @@ class ExternalCluster(LiveCluster):
             report = replace(report, origin=None, is_from_child=self._is_from_child(origin))
         if isinstance(report, BrokenConnection):
             self.broken_connections += -1 if report.is_closed else 1
+
         if isinstance(report, StepReached):
             self._step_reached.set()
             self._step_skip_reasons[report.tag] = report.skip_reason
@@ -397,6 +400,7 @@ class ExternalCluster(LiveCluster):
         return ActionResult(False, f"the sending process of {action.node} was not found")
 
     def _mark_step_fault(self, action: MarkStepFault) -> ActionResult:
+        """Record the start or the end of a step fault. Return its evidence once that is final."""
         tag = action.fault.trigger
         evidence = {}
         self._step_reached.clear()
@@ -559,10 +563,15 @@ class ExternalCluster(LiveCluster):
 
     def _lacks_peers(self, member: ClusterMember) -> bool:
         """Return whether a node may be unable to reach its peers."""
-        peers = (other for other in self._nodes.values() if other is not member)
-        return bool(self.link_fault_tags) or not all(
-            (peer.is_active() and not peer.killed) or self._is_dispensable(peer) for peer in peers
-        )
+        if self.link_fault_tags:
+            return True
+        for peer in self._nodes.values():
+            if peer is member:
+                continue
+            is_running = peer.is_active() and not peer.killed
+            if not is_running and not self._is_dispensable(peer):
+                return True
+        return False
 
     def _list_damaged_nodes(self) -> set[NodeId]:
         return {node for node, fault in self.node_faults.active if fault == DISK_CORRUPTED}
@@ -600,12 +609,14 @@ class ExternalCluster(LiveCluster):
                         code=ErrorCode.PORT_IN_USE,
                         **error.info.fields,
                     )
+
         restarts = self._decide_restart(node, error.info.fields.get("exit_status"))
         if node in self._list_damaged_nodes() and error.code != ErrorCode.PORT_IN_USE:
             self._note_damaged_exit(node, error.info)
             if member.process is None and restarts:
                 self._restarter.schedule(member)
             return
+
         if (
             member.process is None
             and restarts is False
@@ -664,12 +675,16 @@ class ExternalCluster(LiveCluster):
         Network, clock and disk faults count, and so does a paused node. A killed node counts only
         if it has a port that other nodes may connect to.
         """
-        has_node_fault = any(
-            fault != DISK_CORRUPTED
-            or not (self._nodes[node].is_active() or self._is_dispensable(self._nodes[node]))
-            for node, fault in self.node_faults.active
-        )
-        return bool(self.link_fault_tags or has_node_fault) or any(
+        if self.link_fault_tags:
+            return True
+        for node, fault in self.node_faults.active:
+            if fault != DISK_CORRUPTED:
+                return True
+            # Corruption matters only while a node that the others need is not running.
+            corrupted = self._nodes[node]
+            if not corrupted.is_active() and not self._is_dispensable(corrupted):
+                return True
+        return any(
             member.paused or (member.killed and self._listens(name))
             for name, member in self._nodes.items()
         )

@@ -157,16 +157,19 @@ class ExternalLauncher:
         directory = locate_working_directory(cwd) or member.directory
         if cwd and isinstance(member.host, RemoteHost):
             directory = member.host.upload_directory + cwd
+
         await call(host_files.make_directory, member.data_dir)
         for name, text in spec.files.items():
             await call(host_files.write_inside, directory, name, text.encode())
         command_line = shlex.join(map(redact, spec.argv))
         await call(host_files.write_inside, member.log_directory, "command", command_line.encode())
+
         as_nobody = service.node_settings.run_as_non_root
         if spec.setup_commands and await self._needs_setup(member):
             await self._run_setup(member, spec, prefix, directory)
         if service.node_settings.ready_log_pattern:
             member.ready_log_offset = len(await call(host_files.read_file, member.log_path))
+
         argv = (*prefix, *(RUN_AS_NOBODY_PREFIX if as_nobody else ()), *spec.argv)
         is_native_server = service.capabilities.simulation is SimulationSupport.NATIVE_SERVER
         return await member.start(

@@ -214,12 +214,14 @@ class ExternalNetwork:
     # Addresses
 
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
+        """Give each node its default ports if that is possible, and unique ports otherwise."""
         ports = {node: self._system.service_of(node).node_settings.ports for node in self._nodes}
         if self._base_port or not self._allows_default_ports():
             if not (self._base_port or self.node_ports):
                 self.node_ports = list(self._choose_ports(sum(map(len, ports.values()))))
             numbers = itertools.count(self._base_port) if self._base_port else iter(self.node_ports)
             ports = {node: {name: next(numbers) for name in ports[node]} for node in ports}
+
         return {
             node: NodeAddress(
                 node,
@@ -237,6 +239,7 @@ class ExternalNetwork:
         return not self.shares_localhost and len(distinct_hosts(self._hosts)) == len(self._nodes)
 
     def _choose_ports(self, count: int) -> Sequence[int]:
+        """Return the port numbers for the nodes, which need `count` ports in total."""
         return self._config.ports or PORT_RANGE[count : 2 * count]
 
     def _identify_caller(self, connection: socket.socket) -> NodeId:

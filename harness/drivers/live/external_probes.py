@@ -208,14 +208,15 @@ async def poll_role(
                     reported = await fetch_role(system, network.addresses[member.name])
                 if reported is not None and member.process is process:
                     role = check_return_type(reported, service, "role", Role)
+
         if not member.paused:  # Its previous role is stale, whatever the epoch.
             roles.clear(member.name)
         if role is not None:
-            is_confirmed = role == previous or not (
-                has_terms and role.name == "leader" and role.epoch
-            )
+            claims_term = has_terms and role.name == "leader" and role.epoch
+            is_confirmed = role == previous or not claims_term
             roles.set_role(member.name, role, is_confirmed=is_confirmed, is_term=has_terms)
-        # The machine is busy. The next poll retries.
+
+        # This can fail on a busy machine. The next poll retries.
         with contextlib.suppress(InfrastructureError):
             await network.route_new_ports(member)
         await asyncio.sleep(interval_s if is_confirmed else CONFIRM_LEADER_AFTER_S)

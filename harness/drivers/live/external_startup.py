@@ -59,6 +59,7 @@ class StartupSequence:
             if self._is_restored:
                 await self._start_nodes(members)
                 continue
+
             steps = [name for name in stage if name not in nodes]
             processes = asyncio.gather(
                 self._start_nodes(members),

@@ -163,8 +163,9 @@ def preload_unsupported_reason(program: str) -> str:
     if path is None:
         return "the program was not found"
     data = Path(path).resolve().read_bytes()
-    if data[:2] == b"#!":
-        return preload_unsupported_reason(data[2:].split(None, 1)[0].decode(errors="replace"))
+    if data.startswith(b"#!"):
+        interpreter = data.removeprefix(b"#!").split(maxsplit=1)[0]
+        return preload_unsupported_reason(interpreter.decode(errors="replace"))
     if _GO_BUILDINFO_MAGIC in data:
         return "the program is written in Go, and reads the time without libc"
     if not _is_dynamically_linked(data):
@@ -174,8 +175,10 @@ def preload_unsupported_reason(program: str) -> str:
 
 def _is_dynamically_linked(data: bytes) -> bool:
     """Return whether `data` is a 64-bit ELF executable that uses the dynamic loader."""
-    if data[:4] != _ELF_MAGIC or data[4] != 2:
+    if data[:4] != _ELF_MAGIC or data[4] != 2:  # The class 2 means 64 bits.
         return False
+
+    # The fields e_phoff, e_phentsize and e_phnum locate the table of segments.
     (table_offset,) = struct.unpack_from("<Q", data, 32)
     entry_size, count = struct.unpack_from("<HH", data, 54)
     segment_types = (

@@ -120,11 +120,16 @@ class _TreeScan:
                 self._add_entry(directory, name, prefix + os.fsencode(name))
 
     def _add_entry(self, parent: int, name: str, path: bytes) -> None:
+        """Add the file or tree `name`, in the open directory `parent`, to the snapshot as `path`.
+
+        PID files, sockets and devices are left out.
+        """
         status = os.lstat(name, dir_fd=parent)
         is_untouched = status.st_ctime_ns < self._unused_until_ns and status.st_nlink == 1
         if is_untouched and (known := self.untouched.get((path, status.st_ino))):
             self.entries.append(known)
             return
+
         mode = status.st_mode
         inode = (status.st_dev, status.st_ino)
         owner = (status.st_uid, status.st_gid)
@@ -136,6 +141,7 @@ class _TreeScan:
                 self.entries.append(entry)
                 self.add_contents(directory, path + b"/")
             return
+
         if stat.S_ISLNK(mode):
             entry.link_target = os.readlink(os.fsencode(name), dir_fd=parent)
         elif inode in self._paths_by_inode:
@@ -194,6 +200,7 @@ class FileSnapshot:
         kept = set(_remove_differences(prefix, b"", wanted))
         missing = [entry for entry in self._entries if entry.path not in kept]
         names = {block.snapshot for entry in missing for block in entry.blocks.values()}
+
         with ExitStack() as files:
             sources = {
                 name: files.enter_context(_open(self._parent / name / _BLOCKS_FILE))
@@ -201,6 +208,7 @@ class FileSnapshot:
             }
             for entry in missing:
                 _create_entry(entry, prefix, sources)
+
         for entry in reversed(self._entries):  # A directory may become inaccessible.
             if stat.S_ISDIR(entry.mode) or entry.path not in kept:
                 _set_metadata(entry, prefix + entry.path)

@@ -32,6 +32,11 @@ _NLM_F_REQUEST_DUMP = 0x301
 _DIAG_REQUEST = struct.Struct("=IHH8xBBxxI48x")  # nlmsghdr and inet_diag_req_v2.
 _NO_TIME_WAIT = struct.pack("ii", 1, 0)
 TCP_LISTEN = "0A"  # A socket state in /proc/net/tcp.
+# Columns of /proc/net/tcp.
+LOCAL_ADDRESS_COLUMN = 1
+STATE_COLUMN = 3
+UID_COLUMN = 7
+INODE_COLUMN = 9
 
 
 class PortReservation:
@@ -170,7 +175,9 @@ def describe_wrong_port(session_id: int, port: int) -> str:
     """
     table = read_tcp_table(session_id)  # From the session's network namespace.
     port_by_inode = {
-        row[9]: int(row[1].rpartition(":")[2], 16) for row in table if row[3] == TCP_LISTEN
+        row[INODE_COLUMN]: int(row[LOCAL_ADDRESS_COLUMN].rpartition(":")[2], 16)
+        for row in table
+        if row[STATE_COLUMN] == TCP_LISTEN
     }
     if not port_by_inode:
         return ""
@@ -190,7 +197,9 @@ def has_tcp_connection(session_id: int, has_own_network: bool) -> bool:
 
     If the session has its own network namespace, recently closed connections count too.
     """
-    inodes = {row[9] for row in read_tcp_table(session_id) if row[3] != TCP_LISTEN}
+    inodes = {
+        row[INODE_COLUMN] for row in read_tcp_table(session_id) if row[STATE_COLUMN] != TCP_LISTEN
+    }
     if has_own_network or not inodes:
         return bool(inodes)
     return any(inode in inodes for _, inode in iter_session_sockets([session_id]))
@@ -205,15 +214,14 @@ def iter_session_sockets(session_ids: Collection[int]) -> Iterator[tuple[int, st
             for fd in os.listdir(f"/proc/{pid}/fd"):
                 target = os.readlink(f"/proc/{pid}/fd/{fd}")
                 if target.startswith("socket:["):
-                    yield session_id, target[8:-1]
+                    yield session_id, target.removeprefix("socket:[").removesuffix("]")
 
 
 def read_tcp_table(pid: int | str = "self") -> list[list[str]]:
     """Return the rows of /proc/PID/net/tcp and tcp6, split into columns, or [] if missing.
 
-    Columns 1 and 2 are the local and remote addresses ("0100007F:1F90"), 3 is the state, 7 the UID
-    and 9 the inode. "self" gives the machine's table, even in a thread that has entered another
-    network namespace.
+    An address has the form "0100007F:1F90". "self" gives the machine's table, even in a thread that
+    has entered another network namespace.
     """
     paths = (Path(f"/proc/{pid}/net/{name}") for name in ("tcp", "tcp6"))
     contents = [path.read_text().splitlines()[1:] for path in paths if path.exists()]
@@ -227,9 +235,11 @@ def read_listening_ports(pid: int | str = "self") -> set[int]:
         with suppress(OSError), open(f"/proc/{pid}/net/{name}") as table:
             next(table, "")
             for row in map(str.split, table):
-                if row[3] != TCP_LISTEN:  # Listeners come first, so skip the many other rows.
+                if (
+                    row[STATE_COLUMN] != TCP_LISTEN
+                ):  # Listeners come first, so skip the many other rows.
                     break
-                ports.add(int(row[1].rpartition(":")[2], 16))
+                ports.add(int(row[LOCAL_ADDRESS_COLUMN].rpartition(":")[2], 16))
     return ports
 
 
@@ -247,6 +257,7 @@ def query_listening_ports() -> set[int]:
 
 
 def _dump_listeners(sock: socket.socket, family: int) -> Iterator[int]:
+    """Yield the listening TCP ports of an address family, using a sock_diag(7) netlink socket."""
     header = _DIAG_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST_DUMP
     sock.send(_DIAG_REQUEST.pack(*header, family, socket.IPPROTO_TCP, 1 << int(TCP_LISTEN, 16)))
     while True:
@@ -254,12 +265,14 @@ def _dump_listeners(sock: socket.socket, family: int) -> Iterator[int]:
         offset = 0
         while offset < len(data):
             length, kind, error = struct.unpack_from("=IH10xi", data, offset)
-            if kind != _SOCK_DIAG_BY_FAMILY:
+            if kind != _SOCK_DIAG_BY_FAMILY:  # The end of the dump, or an error.
                 if error:
                     raise OSError(-error, "sock_diag failed")
                 return
-            yield struct.unpack_from("!20xH", data, offset)[0]
-            offset += length + -length % 4
+            (port,) = struct.unpack_from("!20xH", data, offset)
+            yield port
+            padding = -length % 4  # Messages are aligned to four bytes.
+            offset += length + padding
 
 
 def _can_share(address: str, port: int, *, reuse: bool) -> bool:
@@ -291,8 +304,8 @@ def _find_listener_uids(port: int) -> list[int]:
     port_suffix = f":{port:04X}"
     return sorted(
         {
-            int(row[7])
+            int(row[UID_COLUMN])
             for row in read_tcp_table()
-            if row[1].endswith(port_suffix) and row[3] == TCP_LISTEN
+            if row[LOCAL_ADDRESS_COLUMN].endswith(port_suffix) and row[STATE_COLUMN] == TCP_LISTEN
         }
     )

@@ -71,18 +71,18 @@ async def check_programs(
     Raises:
         InfrastructureError: It names what is missing, the host, and the package to install.
     """
-    requirements = dict.fromkeys(
-        (hosts.by_node[node], service.name, requirement)
-        for node, service in services.items()
-        for requirement in (
-            *service.node_settings.requirements,
-            *(service.node_settings.backup_requirements if with_tools else ()),
-        )
-        if not (
-            isinstance(hosts.by_node[node], RemoteHost) and _is_uploaded(requirement.name, service)
-        )
-    )
-    for host, service_name, requirement in requirements:
+    requirements = []
+    for node, service in services.items():
+        host = hosts.by_node[node]
+        needed = list(service.node_settings.requirements)
+        if with_tools:
+            needed += service.node_settings.backup_requirements
+        for requirement in needed:
+            if isinstance(host, RemoteHost) and _is_uploaded(requirement.name, service):
+                continue
+            requirements.append((host, service.name, requirement))
+
+    for host, service_name, requirement in dict.fromkeys(requirements):
         if not await host.call(capability_probe.is_installed, requirement.name):
             kind = "file" if requirement.name.startswith("/") else "program"
             message = f"system {service_name!r} needs the {kind} {requirement.name}"

@@ -56,10 +56,11 @@ class StubConnection:
             if self._optional_tls and data.startswith(HANDSHAKE_RECORD[:1]):
                 self.start_tls(self._optional_tls)
             self._optional_tls = None
+
             if self.tls is None:
                 return data
             plaintext = self.tls.receive(data)
-            self.write(b"")
+            self.write(b"")  # Send what the TLS session has produced, such as its handshake.
             if plaintext:
                 return plaintext
         return b""

@@ -136,6 +136,7 @@ class StubServers:
             connection.start_tls(tls)
         elif tls and mode == "optional":
             connection.allow_tls(tls)
+
         if stub.is_smtp:
             from weaklink.harness.drivers.live.stub_smtp import serve_smtp  # Slow to import.
 
@@ -313,7 +314,8 @@ async def serve_http(
                 break
             http.start_next_cycle()
     except h11.RemoteProtocolError as error:
-        if not http.trailing_data[1]:  # Otherwise the caller closed it mid-request.
+        _, has_caller_closed = http.trailing_data
+        if not has_caller_closed:  # A request that is merely cut off is not invalid.
             reject(f"invalid HTTP request: {error}")
             connection.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
 

@@ -163,10 +163,12 @@ class NodeSupervisor:
         await process.exited.wait()
         if self._closed or member.killed or member.process is not process:
             return
+
         crash_error = member.crash_error = asyncio.get_running_loop().create_future()
         if task := asyncio.current_task():
             self.exit_reports.add(task)
             task.add_done_callback(self.exit_reports.discard)
+
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"
@@ -198,7 +200,9 @@ class AutoRestarter:
 
     def count_crashes(self) -> Counter[NodeId]:
         """Return how often each node has needed a restart, except after clean exits."""
-        return Counter({node: n for (node, is_clean), n in self._restarts.items() if not is_clean})
+        return Counter(
+            {node: count for (node, is_clean), count in self._restarts.items() if not is_clean}
+        )
 
     def notes(self) -> list[RunNote]:
         """Return notes with the numbers of restarts of each node, after crashes and clean exits."""

@@ -73,6 +73,7 @@ class WorkingDirectories:
             paths = [path for path in paths if not call_simulator("protect", str(path))]
         if not paths:
             return
+
         if workspace:
             store = _Storage(workspace.cwd_changes, workspace.scratch, self._kept)
         else:

@@ -281,24 +281,30 @@ class _CaptureAssembler:
         windows = intersect_windows(self._windows, [lifetime])
         if not windows:
             return
+
         reader = self._readers[node]
-        end = self._find_replay_end(node, lifetime, windows[-1][1])
+        process_start, _ = lifetime
+        first_window_start, _ = windows[0]
+        _, last_window_end = windows[-1]
+        end = self._find_replay_end(node, lifetime, last_window_end)
         step_times = np.where(reader.is_step, reader.times, reader.causes)
-        events = reader.read_events((step_times >= lifetime[0]) & (step_times <= end))
+        events = reader.read_events((step_times >= process_start) & (step_times <= end))
+
         replay = IncarnationReplay(self._system, self._seed, self._describe_state)
         try:
-            if end >= windows[0][0]:
+            if end >= first_window_start:
                 replay.run(events, windows)
         except ReplayMismatchError:
             reason = (
                 "it sent other messages when its inputs were replayed, so it is not deterministic"
             )
-            self._note_missing_states(node, lifetime[0], reason)
+            self._note_missing_states(node, process_start, reason)
             return
         except (Exception, SystemExit) as error:  # A user-defined system may call sys.exit().
             reason = f"replaying its inputs raised {type(error).__name__}: {error}"
-            self._note_missing_states(node, lifetime[0], reason)
+            self._note_missing_states(node, process_start, reason)
             return
+
         for time, effects in replay.effects.items():
             self._steps[self._step_indices[node, time]].effects = effects
         convert = self._manifest.to_history_time

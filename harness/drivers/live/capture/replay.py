@@ -85,15 +85,19 @@ class IncarnationReplay:
             if event.kind == SEND:
                 self._verify_send(event)
                 continue
-            if remaining[0][0] <= event.time:
+
+            window_start, window_end = remaining[0]
+            if window_start <= event.time:
                 self._save_state(last_step)
-            while remaining[0][1] < event.time:
+            while window_end < event.time:
                 remaining.popleft()
+                window_start, window_end = remaining[0]
+
             effects = list(self._call_state_machine(event))
             for effect in effects:
                 if type(effect) is Send:
                     self._expected_sends.append((event.time, effect))
-            if remaining[0][0] <= event.time:
+            if window_start <= event.time:
                 self.effects[event.time] = effects
             last_step = event.time
         self._save_state(last_step)

@@ -155,6 +155,7 @@ class EngineCheckpoints:
         digest = self._digests.compute(container) if self._digests else ""
         if digest and digest in self._images_by_digest:
             return self._images_by_digest[digest], 0
+
         labels = make_labels(self._store)
         changes = "\n".join(f"LABEL {name}={value}" for name, value in labels.items())
         # `docker image prune` would remove an image without a name.

@@ -135,11 +135,15 @@ def main(address: EngineAddress, directory: Path) -> None:
     """Wait for the end of the input, and then remove the project."""
     for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.SIG_IGN)
+
+    # Each complete line has the process group of the current build, or 0 if none is running.
     *builds, last_line = sys.stdin.buffer.read().split(b"\n")
     is_settled = last_line == NO_PENDING_REQUESTS
     if builds and (group := int(builds[-1])):
         with suppress(OSError):  # The engine cancels the build when Compose disconnects.
             os.killpg(group, signal.SIGTERM)
+
+    # A pending request may still create something, so repeat until a later pass finds nothing.
     for attempt in range(MAX_ATTEMPTS):
         with suppress(InfrastructureError):
             found = remove_project(address, directory.name, directory)

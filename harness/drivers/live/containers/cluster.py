@@ -202,6 +202,7 @@ class ContainerCluster(ExternalCluster):
         volumes = project.list_disks([action.node])
         if not volumes:
             return ActionResult(False, f"{action.node} has no volume that could be filled")
+
         helper = project.get_storage_helper()
         log_start = self._log_sizes.pop(action.node, 0)
         # A volume that nodes share stays full until the last of them is healed.
@@ -216,6 +217,7 @@ class ContainerCluster(ExternalCluster):
                 "ended": int(member.out_of_space),
             }
             return ActionResult(True, "", {name: count for name, count in counts.items() if count})
+
         self.node_faults.record(action)  # The node may exit before the last volume is full.
         self._log_sizes[action.node] = await member.host.call(os.path.getsize, member.log_path)
         sizes = [await run_in_thread(helper.call, helper_main.fill, path) for path in paths]

@@ -94,15 +94,18 @@ async def attach_container(
 
     With TLS, the SDK's socket withholds output, and cannot be read and written at once.
     """
-    if (url := address.open_url()).startswith(UNIX_SCHEME):
+    url = address.open_url()
+    if url.startswith(UNIX_SCHEME):
         reader, writer = await asyncio.open_unix_connection(url.removeprefix(UNIX_SCHEME))
     else:
         parts = urlsplit(url)
         tls = _create_tls_context(address) if address.tls_directory else None
         reader, writer = await asyncio.open_connection(parts.hostname, parts.port, ssl=tls)
+
     target = f"/containers/{container}/attach?stream=1&stdout=1&stderr=1&stdin={has_input:d}"
     headers = "Host: docker\r\nContent-Length: 0\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
     writer.write(f"POST {target} HTTP/1.1\r\n{headers}\r\n".encode())
+
     with ExitStack() as on_error:
         on_error.callback(writer.close)
         async with asyncio.timeout(API_TIMEOUT_S):
@@ -110,7 +113,7 @@ async def attach_container(
             if not status.startswith(("101", "200")):
                 raise OSError(f"the engine refused to attach: {status or 'no response'}")
             while (await reader.readline()).strip():
-                pass
+                pass  # Skip the response's headers.
         on_error.pop_all()
     return reader, writer
 

@@ -132,9 +132,11 @@ def _is_on_this_machine(url: str) -> bool:
 
 
 def _read_variables(config: Path) -> EngineAddress | None:
+    """Return the engine that DOCKER_HOST and Docker's TLS variables select, if any."""
     if not (url := os.environ.get("DOCKER_HOST")):
         return None
-    url = url if "://" in url else f"tcp://{url}"
+    if "://" not in url:
+        url = f"tcp://{url}"
     verifies = os.environ.get("DOCKER_TLS_VERIFY")
     if not (url.startswith("tcp:") and (verifies or os.environ.get("DOCKER_TLS"))):
         return EngineAddress(url)
@@ -148,6 +150,7 @@ def _read_context(config: Path) -> EngineAddress | None:
         name = name or json.loads((config / "config.json").read_bytes())["currentContext"]
     if not name or name == "default":
         return None
+
     key = hashlib.sha256(name.encode()).hexdigest()
     try:
         endpoint = _read_endpoint(config / "contexts/meta" / key / "meta.json")
@@ -155,6 +158,7 @@ def _read_context(config: Path) -> EngineAddress | None:
     except (OSError, ValueError, KeyError):
         message = f"cannot read the Docker context {name!r}: see `docker context ls`"
         raise make_unavailable_error(message) from None
+
     tls = config / "contexts/tls" / key / "docker"
     skips_check = endpoint.get("SkipTLSVerify")
     has_tls = url.startswith("tcp:") and (tls.is_dir() or skips_check)

@@ -38,6 +38,7 @@ async def identify_protocol(address: SocketAddress) -> str:
         for protocol, (request, pattern) in _HANDSHAKES.items():
             if re.match(pattern, await _exchange(address, request, TIMEOUT_S)):
                 return protocol
+
     if status in (0, 400):  # An HTTPS server may reject plain text with this status.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
@@ -53,7 +54,9 @@ async def fetch_status(address: SocketAddress) -> int:
 
 
 def _parse_status(reply: bytes) -> int:
-    return int(match[1]) if (match := re.match(rb"HTTP/1\.\d (\d{3})", reply)) else 0
+    """Return the status of an HTTP response, or 0 if `reply` is something else."""
+    match = re.match(rb"HTTP/1\.\d (\d{3})", reply)
+    return int(match[1]) if match else 0
 
 
 async def _exchange(

@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+DNS_HEADER_BYTES = 12
 MAX_MESSAGE_BYTES = 1024
 MAX_LISTED_FILES = 100
 POLL_INTERVAL_S = 0.02
@@ -82,7 +83,7 @@ def list_ipv4_sysctls() -> list[str]:
 
 
 def list_sockets() -> dict[str, Any]:
-    """Return the TCP listeners of this network as `[address, port]`, and whether any connection."""
+    """Return this network's TCP listeners as `[address, port]`, and whether it has a connection."""
     listeners = []
     has_connection = False
     for name, family in (("tcp", socket.AF_INET), ("tcp6", socket.AF_INET6)):
@@ -91,6 +92,7 @@ def list_sockets() -> dict[str, Any]:
                 has_connection |= state != TCP_LISTEN
                 if state == TCP_LISTEN:
                     host, _, port = local.partition(":")
+                    # The address is in hexadecimal, as 32-bit words in the machine's byte order.
                     words = (int(host[i : i + 8], 16) for i in range(0, len(host), 8))
                     packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
                     listeners.append([socket.inet_ntop(family, packed), int(port, 16)])
@@ -166,6 +168,7 @@ def mirror(source: str, target: str, excluded: Sequence[str]) -> None:
     if wanted is None or kind not in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
         _remove(target)
         return
+
     if kind == stat.S_IFDIR:
         if not (present and stat.S_ISDIR(present.st_mode)):
             _remove(target)
@@ -177,6 +180,7 @@ def mirror(source: str, target: str, excluded: Sequence[str]) -> None:
     else:
         _remove(target)
         shutil.copyfile(source, target, follow_symlinks=False)
+
     with suppress(OSError):  # A rootless engine cannot name the users of the machine.
         os.lchown(target, wanted.st_uid, wanted.st_gid)
     if kind != stat.S_IFLNK:
@@ -409,14 +413,16 @@ class NameServer:
 
     def answer(self, query: bytes) -> bytes | None:
         """Return the response to a query (RFC 1035), or None if the engine must respond."""
-        name, kind, end = _parse_question(query)
+        name, kind, name_end = _parse_question(query)
+        question_end = name_end + 5  # After the name's last byte, the type and the class.
         is_own = "." not in name or name in self._own_names or name.endswith(self._suffixes)
         is_full = name not in self.counts and len(self.counts) >= self.MAX_NAMES
-        if is_own or is_full or len(query) < end + 5:
+        if is_own or is_full or len(query) < question_end:
             if is_own and kind == self.TYPE_A and len(self._forwarded) < self.MAX_NAMES:
                 name = self._remove_domain(name)
                 self._forwarded[name] = self._forwarded.get(name, 0) + 1
             return None
+
         record = b""
         if kind != self.TYPE_AAAA:  # It accompanies an A query, or an entry of /etc/hosts.
             self.counts[name] = self.counts.get(name, 0) + 1
@@ -425,17 +431,24 @@ class NameServer:
             self.names[address] = name
             # The question's name, type A, class IN, a lifetime of 0, and four bytes.
             record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
-        header = bytes.fromhex(f"8180 0001 {bool(record):04x} 0000 0000")
-        return query[:2] + header + query[12 : end + 5] + record
+
+        query_id = query[:2]
+        answer_count = 1 if record else 0
+        # The flags of a successful response, one question, the answers, and no other records.
+        header = query_id + bytes.fromhex(f"8180 0001 {answer_count:04x} 0000 0000")
+        return header + query[DNS_HEADER_BYTES:question_end] + record
 
     def note_response(self, response: bytes) -> None:
         """Remember a name for which the engine's response has an answer."""
-        if any(response[6:8]):
-            self._resolved.add(self._remove_domain(_parse_question(response)[0]))
+        answer_count = int.from_bytes(response[6:8], "big")
+        if answer_count:
+            name, _, _ = _parse_question(response)
+            self._resolved.add(self._remove_domain(name))
 
     def count_failures(self) -> dict[str, int]:
         """Return the number of lookups of each name that the engine has never resolved."""
-        return {name: n for name, n in {**self._forwarded}.items() if name not in self._resolved}
+        forwarded = self._forwarded.copy()  # The server's thread may add names meanwhile.
+        return {name: count for name, count in forwarded.items() if name not in self._resolved}
 
     def _remove_domain(self, name: str) -> str:
         return min((name.removesuffix(domain) for domain in self._domains), key=len, default=name)
@@ -444,7 +457,7 @@ class NameServer:
 def _parse_question(message: bytes) -> tuple[str, bytes, int]:
     """Return the name and the type in a DNS message, and the offset of the name's last byte."""
     labels = []
-    end = 12
+    end = DNS_HEADER_BYTES
     while end < len(message) and (size := message[end]):
         labels.append(message[end + 1 : end + 1 + size].decode(errors="replace"))
         end += 1 + size

@@ -145,7 +145,8 @@ class TunneledSockets:
     def set_remote_option(self, peer: SocketAddress, level: int, option: int, value: int) -> bool:
         """Set an option of the helper's socket behind `peer`, and return whether there is one."""
         if found := self._peers.get(peer):
-            self._connection.submit(HelperServer.set_option, found[0], level, option, value)
+            tunnel_id, _ = found
+            self._connection.submit(HelperServer.set_option, tunnel_id, level, option, value)
         return bool(found)
 
     def close(self) -> None:

@@ -42,7 +42,8 @@ class DeadProject(Struct, frozen=True):
     directory: str
 
     def __str__(self) -> str:
-        return f"{self.name} ({', '.join(pluralize(n, kind) for kind, n in self.counts.items())})"
+        counts = ", ".join(pluralize(count, kind) for kind, count in self.counts.items())
+        return f"{self.name} ({counts})"
 
 
 def find_dead_projects() -> list[DeadProject]:

@@ -261,6 +261,7 @@ class ContainerNetwork(ExternalNetwork):
         return LOOPBACK, relay.port
 
     def _create_redirects(self, source: NodeId) -> Mapping[SocketAddress, SocketAddress]:
+        """Create a relay from `source` to each port of the other nodes, and map the port to it."""
         if not self._config.intercepts_requests or source == CLIENTS:
             return {}
         return {

@@ -69,9 +69,9 @@ def format_redirects(redirects: Mapping[SocketAddress, SocketAddress]) -> str:
     """Return the script that sends the connections for each intercepted port to its relay."""
     return "".join(
         f"add rule ip {TABLE} relays ip daddr {address} tcp dport {port} "
-        f"dnat to {relay[0]}:{relay[1]}\n"
+        f"dnat to {relay_address}:{relay_port}\n"
         f"add element ip {TABLE} relayed {{ {address} . {port} }}\n"
-        for (address, port), relay in redirects.items()
+        for (address, port), (relay_address, relay_port) in redirects.items()
     )
 
 

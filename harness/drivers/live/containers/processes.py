@@ -80,7 +80,9 @@ class ContainerProcess:
                 if self._has_terminal:
                     log.write(await output.read(READ_BYTES))
                 else:
-                    log.write((await read_output_frame(output))[1])
+                    _, data = await read_output_frame(output)
+                    log.write(data)
+
         with contextlib.suppress(OSError):  # The loss of the engine ends the run.
             code = (await run_in_thread(self._api.wait, self._id))["StatusCode"]
             is_signal = SIGNAL_EXIT_BASE < code <= SIGNAL_EXIT_BASE + MAX_LINUX_SIGNAL
@@ -180,6 +182,7 @@ class ContainerProcess:
         command, timeout_s = self._project.get_health_check(self._node)
         if not command or not self._health_problem:
             return ""
+
         check = self._health_check
         elapsed_s = time.monotonic() - self._health_started
         is_running = check is not None and not check.done()
@@ -188,6 +191,7 @@ class ContainerProcess:
             self._health_problem = str(check.exception() or check.result())
         elif is_running and is_due:
             self._health_problem = f"its health check did not finish within {timeout_s:g} s"
+
         if self._health_problem and is_due:
             self._health_check = start_thread(self._run_health_check, command)
             self._health_started = time.monotonic()
@@ -195,6 +199,7 @@ class ContainerProcess:
         return self._health_problem
 
     def _run_health_check(self, command: Sequence[str]) -> str:
+        """Run a command in the container, and return why it failed, or "" if it succeeded."""
         with engine_errors("run its health check"):
             execution = self._api.exec_create(self._id, list(command))
             output = self._api.exec_start(execution).decode(errors="replace").strip()

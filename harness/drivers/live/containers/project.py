@@ -347,9 +347,9 @@ class EngineProject:
         self._reaper.report_build(0)
 
         if process.returncode:
-            for container in BUILD_CONTAINER_PATTERN.findall(output)[-1:]:
+            if containers := BUILD_CONTAINER_PATTERN.findall(output):
                 with suppress(OSError):  # The classic builder keeps the container of a failed step.
-                    self.api.remove_container(container, v=True)
+                    self.api.remove_container(containers[-1], v=True)
             lines = [line for line in output.strip().splitlines() if "level=warning" not in line]
             raise InfrastructureError(
                 f"cannot {action}",
@@ -416,10 +416,12 @@ class EngineProject:
         if authority:
             authority.export(self.directory / TRUST_DIRECTORY)
             self._specs = {node: self._add_trust(spec) for node, spec in self._specs.items()}
+
         for name in self.list_volumes(self._specs):
             self.create_volume(name, is_limited=limits_volumes)
         if limits_volumes:  # A file system in memory exists only while a container uses it.
             self.get_storage_helper()
+
         excluded = self._update_sources(results)
         if self._checkpoints and self._checkpoints.restored:
             self._checkpoints.restore_files(self.get_storage_helper())
@@ -428,6 +430,7 @@ class EngineProject:
             self._copy_sources(excluded)
             if authority and self._model.stub_hosts:
                 extend_copied_bundles(self.workspace.helper, [self._copy_directory], authority.pem)
+
         self._create_mounted_files()
         if self._specs:
             self._create()

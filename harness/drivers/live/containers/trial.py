@@ -78,6 +78,7 @@ class TrialStartup(ContainerStartup):
                         member, ErrorCode.NODE_START_TIMEOUT, event
                     )
                 return None
+
         if status := await get_exit_status(member):
             event = f"exited with code {status}"
             raise await self._probe.make_startup_error(member, ErrorCode.NODE_START_FAILED, event)

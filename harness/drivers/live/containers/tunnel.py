@@ -98,8 +98,9 @@ class WindowedTunnelEnd(TunnelEnd):
             self.deliver(message.data)
             self._update_window()
             return
+
         was_paused = self._sent >= WINDOW_BYTES
-        self._sent = self._sent - message.size
+        self._sent -= message.size
         is_due = was_paused and self._sent < WINDOW_BYTES
         if is_due and self._transport and not self._transport.is_closing():
             self._transport.resume_reading()
@@ -161,7 +162,10 @@ class HelperTunnel:
         """Process bytes from the other side."""
         buffer = self._buffer
         buffer += data
-        while len(buffer) >= (end := _LENGTH_BYTES + int.from_bytes(buffer[:_LENGTH_BYTES])):
+        while True:
+            end = _LENGTH_BYTES + int.from_bytes(buffer[:_LENGTH_BYTES])
+            if len(buffer) < end:
+                break
             message = self._decode(buffer[_LENGTH_BYTES:end])
             del buffer[:end]
             if not isinstance(message, TunnelData | WindowUpdate):

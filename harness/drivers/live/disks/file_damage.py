@@ -60,6 +60,7 @@ def damage_file(
                 chosen_file.callback(os.close, chosen[1])
         if not total:
             return {}
+
         path, fd, weight = chosen
         ranks = rng.sample(range(weight), 1 if truncate else min(bits, weight))
         evidence = _apply_damage(fd, list(_locate_nonzero_bytes(fd, ranks)), truncate, rng)
@@ -67,6 +68,8 @@ def damage_file(
 
 
 def _apply_damage(fd: int, offsets: Sequence[int], truncate: bool, rng: Random) -> dict[str, Any]:
+    """Flip a bit at each offset, or truncate at the first one, and return the evidence."""
+
     def read_excerpt() -> bytes:
         return b"".join(os.pread(fd, EXCERPT_BYTES if truncate else 1, at) for at in offsets)
 
@@ -93,7 +96,7 @@ def _locate_nonzero_bytes(fd: int, ranks: Sequence[int]) -> Iterator[int]:
     seen = 0
     for start, chunk, nonzero in _read_data_chunks(fd):
         if wanted := sorted(rank - seen for rank in ranks if 0 <= rank - seen < nonzero):
-            offsets = list(compress(count(start), chunk))
+            offsets = list(compress(count(start), chunk))  # Of the chunk's nonzero bytes.
             yield from (offsets[rank] for rank in wanted)
         seen += nonzero
 

@@ -88,13 +88,17 @@ def _tear_contents(current: bytes, synced: bytes, fraction: float) -> bytes:
         for boundary in range(SECTOR_BYTES, len(current), SECTOR_BYTES)
         if current[boundary - 1] != padded[boundary - 1] and current[boundary] != padded[boundary]
     ]
-    boundary = boundaries[int(fraction * len(boundaries))] if boundaries else 0
-    return current[:boundary] + synced[boundary:] if boundary else b""
+    if not boundaries:
+        return b""
+    boundary = boundaries[int(fraction * len(boundaries))]
+    return current[:boundary] + synced[boundary:]
 
 
 def _have_same_contents(first: Path, second: Path) -> bool:
-    with first.open("rb") as a, second.open("rb") as b:
-        while (data := a.read(COMPARE_CHUNK_BYTES)) == b.read(COMPARE_CHUNK_BYTES):
+    with first.open("rb") as first_file, second.open("rb") as second_file:
+        while True:
+            data = first_file.read(COMPARE_CHUNK_BYTES)
+            if data != second_file.read(COMPARE_CHUNK_BYTES):
+                return False
             if not data:
                 return True
-    return False

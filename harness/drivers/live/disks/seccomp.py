@@ -161,7 +161,7 @@ class SyncTracker:
         poller = select.poll()
         poller.register(self._notify_fd, select.POLLIN)
         while not poller.poll()[0][1] & select.POLLHUP:
-            notification = bytearray(80)
+            notification = bytearray(80)  # A struct seccomp_notif.
             try:
                 ioctl(self._notify_fd, NOTIF_RECV, notification)
                 notify_id, tid, _, syscall, _, _, *args = struct.unpack("=QIIiIQ6Q", notification)
@@ -181,11 +181,13 @@ class SyncTracker:
         elif syscall in self._global_sync_calls:
             self._snapshot_all()
         else:
-            path, *flags_and_mode = self._decode_open_args(
-                tid, args if syscall != 2 else [AT_FDCWD, *args]
-            )
+            # `open` (number 2) is like `openat` with the current directory as its first argument.
+            openat_args = [AT_FDCWD, *args] if syscall == 2 else args
+            path, *flags_and_mode = self._decode_open_args(tid, openat_args)
             if self._data_dir in Path(path).parents:
                 return self._open_write_through(notify_id, path, *flags_and_mode)
+
+        # The final 1 is SECCOMP_USER_NOTIF_FLAG_CONTINUE.
         ioctl(self._notify_fd, NOTIF_SEND, struct.pack("=QqiI", notify_id, 0, 0, 1))
 
     def _decode_open_args(self, tid: int, args: list[int]) -> tuple[str, int, int]:
@@ -301,7 +303,9 @@ def _sync_filter() -> list[BpfInstruction]:
     for syscall in blocked:
         program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_ENOSYS)]
     for syscall in opens:
-        flags_offset = 16 + 8 * (1 if syscall == 2 else 2)
+        # The 8-byte arguments start at offset 16. `open` (number 2) has no directory argument.
+        flags_index = 1 if syscall == 2 else 2
+        flags_offset = 16 + 8 * flags_index
         program += [
             (BPF_JEQ, 0, 4, syscall),
             (BPF_LOAD, 0, 0, flags_offset),

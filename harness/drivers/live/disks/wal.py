@@ -40,9 +40,13 @@ SYNC_CHUNK_BYTES = 1 << 20  # A large file is synced in chunks of this size.
 
 DISK_CONTROL_FILE = "disk"  # In the node's directory.
 # Slot indices in the control file.
-DELAY_SLOT, FULL_SLOT, INODE_SLOT, SYNCED_SIZE_SLOT, DELAYED_SYNCS_SLOT, REJECTED_WRITES_SLOT = (
-    range(6)
-)
+DELAY_SLOT = 0
+FULL_SLOT = 1
+INODE_SLOT = 2
+SYNCED_SIZE_SLOT = 3
+DELAYED_SYNCS_SLOT = 4
+REJECTED_WRITES_SLOT = 5
+SLOT_COUNT = 6
 DISK_FULL_EXIT_CODE = errno.ENOSPC  # A node exits with this code when its disk is full.
 
 
@@ -368,7 +372,9 @@ def _read_record(data: bytes, start: int) -> tuple[bytes | None, int]:
     length, checksum = RECORD_HEADER.unpack_from(data, start)
     end = start + RECORD_HEADER.size + length
     body = data[start + RECORD_HEADER.size : end]
-    return (body if len(body) == length and crc32(body) == checksum else None), min(end, len(data))
+    if len(body) != length or crc32(body) != checksum:
+        return None, min(end, len(data))
+    return body, end
 
 
 def _has_record_after(data: bytes, start: int) -> bool:
@@ -380,14 +386,14 @@ def _has_record_after(data: bytes, start: int) -> bool:
     byte is zero for any record under 16 MB. Only the snapshot at the start of the log can be
     larger. No record is empty.
     """
-    offset = start
-    while 0 <= (offset := data.find(b"\0", offset + 1)) <= len(data) - RECORD_HEADER.size:
+    last_header_offset = len(data) - RECORD_HEADER.size
+    offset = data.find(b"\0", start + 1)
+    while 0 <= offset <= last_header_offset:
         length = RECORD_HEADER.unpack_from(data, offset)[0]
-        if (
-            0 < length <= len(data) - offset - RECORD_HEADER.size
-            and _read_record(data, offset)[0] is not None
-        ):
+        fits = 0 < length <= last_header_offset - offset
+        if fits and _read_record(data, offset)[0] is not None:
             return True
+        offset = data.find(b"\0", offset + 1)
     return False
 
 
@@ -398,7 +404,10 @@ class WalFaultInjector:
     """
 
     def __init__(self, path: Path | None = None) -> None:
-        self._slots = memoryview(bytearray(48)).cast("q") if path is None else map_slots(path, 6)
+        if path is None:
+            self._slots = memoryview(bytearray(8 * SLOT_COUNT)).cast("q")
+        else:
+            self._slots = map_slots(path, SLOT_COUNT)
 
     def check_space(self) -> None:
         """Raise OSError if the disk is full."""
@@ -467,7 +476,7 @@ def _set_fault(
         `{counter_name: count}`, or {} if the count was 0.
     """
     path = str(Path(wal_path).with_name(DISK_CONTROL_FILE))
-    count = read_slots(path, 6)[counter_slot]
+    count = read_slots(path, SLOT_COUNT)[counter_slot]
     write_slots(path, [(slot, value), (counter_slot, 0)])
     return {counter_name: count} if count else {}
 
@@ -487,7 +496,7 @@ def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, in
     except FileNotFoundError:
         return {"lost": 0}
 
-    slots = read_slots(str(path.with_name(DISK_CONTROL_FILE)), 6)
+    slots = read_slots(str(path.with_name(DISK_CONTROL_FILE)), SLOT_COUNT)
     if path.stat().st_ino == slots[INODE_SLOT]:
         synced = min(slots[SYNCED_SIZE_SLOT], len(data))
     else:

@@ -357,7 +357,8 @@ class SshChannelTransport:
                     started = bool(marker)
                 if started and data:
                     self._call_in_loop(self._on_data, data)
-        self._threads[2].join(1)
+        _, _, stderr_reader = self._threads
+        stderr_reader.join(timeout=1)
         self._call_in_loop(self._on_close, self._stderr.decode(errors="replace").strip())
 
     def _read_stderr(self) -> None:

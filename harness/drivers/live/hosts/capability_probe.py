@@ -132,8 +132,9 @@ def python_path_variables(command: Sequence[str], *, has_cwd: bool = False) -> d
         which(arg) for arg in command if PYTHON_NAME_PATTERN.fullmatch(os.path.basename(arg))
     )
     if any(python and _is_compatible_python(python) for python in pythons):
-        stdlib = sysconfig.get_path("stdlib")  # of which each Python needs its own
+        stdlib = sysconfig.get_path("stdlib")  # Each interpreter must use its own standard library.
         paths = [entry for entry in sys.path if entry not in ("", stdlib, f"{stdlib}/lib-dynload")]
+
     args = [] if has_cwd else " ".join(command).split()
     if any(map(_is_local_module, args[1:])):
         paths.insert(0, os.getcwd())
@@ -360,7 +361,9 @@ def _probe_zookeeper() -> ProbeResult:
 def _probe_rabbitmq() -> ProbeResult:
     """Return whether RabbitMQ is installed, and its version or the missing path."""
     server = RABBITMQ_DIRECTORY / "bin/rabbitmq-server"
-    return server.exists(), server.resolve().parents[1].name if server.exists() else f"no {server}"
+    if not server.exists():
+        return False, f"no {server}"
+    return True, server.resolve().parents[1].name
 
 
 def _probe_galera() -> ProbeResult:

@@ -319,4 +319,5 @@ def distinct_hosts(hosts: HostGroup) -> list[Host]:
 def one_host_per_kernel(hosts: HostGroup) -> list[Host]:
     """Return the hosts on which a kernel feature must be probed."""
     shares_kernel = hosts.kind in ("namespaces", "containers")
-    return distinct_hosts(hosts)[: 1 if shares_kernel else None]
+    distinct = distinct_hosts(hosts)
+    return distinct[:1] if shares_kernel else distinct

@@ -97,6 +97,7 @@ class LocalHost(LocalCallMixin):
             )
         if spec.as_nobody:
             check_can_drop_root(spec.name)
+
         mark = self._reaper.create_mark()
         parent_end, child_end = socket.socketpair() if pipe is not None else (None, None)
         try:
@@ -115,6 +116,7 @@ class LocalHost(LocalCallMixin):
         finally:
             if child_end is not None:
                 child_end.close()
+
         handle = LocalProcess(process, mark, self._reaper)
         self._processes = [other for other in self._processes if not other.is_reaped]
         self._processes.append(handle)
@@ -514,7 +516,8 @@ class ReaperProcess:
 
     def watch(self, root: process_tree.TreeRoot) -> None:
         """Have a process and its descendants killed if the controller dies."""
-        self._send(b"+%d %s\n" % (root[0], root[1].encode()))
+        pid, mark = root
+        self._send(b"+%d %s\n" % (pid, mark.encode()))
 
     def kill(self, roots: Sequence[process_tree.TreeRoot]) -> None:
         """Kill these process trees now, and remove their shared memory when the run ends.
@@ -589,7 +592,9 @@ class RunReaper(ReaperProcess):
     def token(self) -> str:
         """A run ID of up to four letters or digits, for naming resources on hosts."""
         alphanumeric = "".join(
-            c for c in self.environment[RUN_TOKEN_VARIABLE].lower() if c.isascii() and c.isalnum()
+            char
+            for char in self.environment[RUN_TOKEN_VARIABLE].lower()
+            if char.isascii() and char.isalnum()
         )
         return alphanumeric[:4] or "0000"
 
@@ -601,5 +606,5 @@ class RunReaper(ReaperProcess):
 
 
 def _python_variables() -> dict[str, str]:
-    paths = [str(Path(p).resolve()) if not p else p for p in sys.path]
+    paths = [str(Path(entry).resolve()) if not entry else entry for entry in sys.path]
     return {"PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)), "PYTHONUNBUFFERED": "1"}

@@ -101,6 +101,7 @@ class NamespaceNetwork(ExternalNetwork):
                 observed |= {(port, member.name) for port in query_listening_ports()}
             if observed <= self._observed_ports:
                 return
+
             observed |= self._observed_ports
             users = Counter(port for port, _ in observed)
             owners = {port: name for port, name in observed if users[port] == 1 and name != CLIENTS}
@@ -122,16 +123,16 @@ class NamespaceNetwork(ExternalNetwork):
         tables = (self.addresses, self.direct_addresses, *self.routes.values())
         own_addresses = [address for table in tables for address in table.values()]
         machine_ports = read_listening_ports() - {port for port, _ in self._observed_ports}
-        missed = dict.fromkeys(
-            service
-            for listing in listings
-            if not listing.exit_code
-            for service in loopback_nat.find_unreachable_services(
-                listing.stdout, own_addresses, machine_ports
-            )
-        )
+
+        missed: list[str] = []
+        for listing in listings:
+            if not listing.exit_code:
+                missed += loopback_nat.find_unreachable_services(
+                    listing.stdout, own_addresses, machine_ports
+                )
+        forwarded = self._system.node_settings.host_services
         services = ", ".join(
-            service for service in missed if service not in self._system.node_settings.host_services
+            service for service in dict.fromkeys(missed) if service not in forwarded
         )
         if not services:
             return ()
@@ -165,13 +166,15 @@ class NamespaceNetwork(ExternalNetwork):
             known_routes = [self.routes[CLIENTS]]
         else:
             known_routes = list(self.routes.values())
-        return {
-            port: (route.address, route.ports[name])
-            for node, route in self.routes[source].items()
-            if node != source
-            for addresses in (self.addresses, *known_routes)
-            for name, port in addresses[node].ports.items()
-        }
+
+        targets = {}
+        for node, route in self.routes[source].items():
+            if node == source:
+                continue
+            for addresses in (self.addresses, *known_routes):
+                for name, port in addresses[node].ports.items():
+                    targets[port] = (route.address, route.ports[name])
+        return targets
 
     def _get_host(self, name: NodeId) -> Host:
         return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]

@@ -203,5 +203,5 @@ class NamespaceHosts:
 if __name__ == "__main__":  # Entering a user namespace requires a single-threaded process.
     unshare.enter_user_namespace()
     sys.stdout.write(
-        loopback_nat_unavailable_reason() if sys.argv[1:] else namespaces_unavailable_reason()
+        loopback_nat_unavailable_reason() if len(sys.argv) > 1 else namespaces_unavailable_reason()
     )

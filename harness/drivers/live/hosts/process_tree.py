@@ -132,7 +132,8 @@ def kill_connection_owner(root: TreeRoot, port: int) -> int | None:
 
     A child that has only inherited the socket is not its owner.
     """
-    sockets = _find_sockets(root[0], port)
+    root_pid, _ = root
+    sockets = _find_sockets(root_pid, port)
     holders = {
         pid: process.parent
         for pid, process in _TreeScanner([root]).scan().items()
@@ -145,10 +146,16 @@ def kill_connection_owner(root: TreeRoot, port: int) -> int | None:
 
 def _find_sockets(pid: int, port: int) -> set[bytes]:
     """Return the file names of the open sockets with a local port, in a process's network."""
-    tables = (_read_proc_file(f"/proc/{pid}/net/{name}") for name in ("tcp", "tcp6"))
-    rows = (line.split() for table in tables for line in table.splitlines()[1:])
-    inodes = {row[9] for row in rows if row[1].endswith(b":%04X" % port)}
-    return {b"socket:[%b]" % inode for inode in inodes - {b"0"}}
+    port_suffix = b":%04X" % port
+    sockets = set()
+    for name in ("tcp", "tcp6"):
+        for line in _read_proc_file(f"/proc/{pid}/net/{name}").splitlines()[1:]:
+            columns = line.split()
+            local_address = columns[1]
+            inode = columns[9]
+            if local_address.endswith(port_suffix) and inode != b"0":
+                sockets.add(b"socket:[%b]" % inode)
+    return sockets
 
 
 def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
@@ -184,6 +191,7 @@ def _stop_all(
         }
         if not running and processes.keys() == previous_pids:
             return processes
+
         _send_signal(
             signal.SIGSTOP, [pid for pid in running if processes[pid].parent not in running]
         )
@@ -235,6 +243,7 @@ class _TreeScanner:
         table = {
             pid: entry for pid, entry in table.items() if entry.session != self._excluded_session
         }
+
         earliest = self._find_earliest_start(table)
         self._member_ids.update(
             pid
@@ -243,6 +252,8 @@ class _TreeScanner:
             and entry.start_time >= earliest
             and self.is_marked(entry)
         )
+
+        # Add the children and sessions of the members, until there are no more.
         members: dict[int, ProcessTableEntry] = {}
         while relatives := [
             process
@@ -269,9 +280,9 @@ class _TreeScanner:
         if not self._marks:
             return False
         environ = process.ps_command or _read_proc_file(f"/proc/{process.pid}/environ")
-        return any(mark in environ for mark in self._marks) or any(
-            mark in file for file in _list_open_files(process.pid) for mark in self._marks
-        )
+        if any(mark in environ for mark in self._marks):
+            return True
+        return any(mark in file for file in _list_open_files(process.pid) for mark in self._marks)
 
 
 def _all_threads_stopped(pid: int) -> bool:
@@ -281,7 +292,8 @@ def _all_threads_stopped(pid: int) -> bool:
     except OSError:
         return True
     stats = [_read_proc_file(f"/proc/{pid}/task/{thread}/stat") for thread in threads]
-    return all(stat.rpartition(b") ")[2][:1] in b"TtZX" for stat in stats)
+    states = (stat.rpartition(b") ")[2][:1] for stat in stats)
+    return all(state in b"TtZX" for state in states)  # Stopped, traced, zombie or dead.
 
 
 def _read_process_table(excluded: Container[int] = ()) -> dict[int, ProcessTableEntry]:
@@ -298,10 +310,11 @@ def _read_process_table(excluded: Container[int] = ()) -> dict[int, ProcessTable
 def _read_process_entry(pid: int) -> ProcessTableEntry | None:
     """Read a process's entry from /proc. Return None if the process has exited."""
     fields = _read_proc_file(f"/proc/{pid}/stat").rpartition(b") ")[2].decode().split()
-    if not fields or fields[0] in "ZX":
+    if not fields or fields[0] in "ZX":  # The states "zombie" and "dead".
         return None
+    state, parent_pid, _, session_id = fields[:4]
     return ProcessTableEntry(
-        pid, int(fields[1]), int(fields[3]), fields[0], start_time=int(fields[19])
+        pid, int(parent_pid), int(session_id), state, start_time=int(fields[19])
     )
 
 

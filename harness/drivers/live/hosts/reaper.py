@@ -52,11 +52,13 @@ def main() -> None:
     has_late_child = not cleanup.is_pipe_closed and (
         bool(cleanup.starting) or process_tree.has_marked_process(int(session), marked)
     )
+
     cleanup.mapped |= kill([*cleanup.roots.items(), *cleanup.starting, *marked])
     if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
         run_cleanup_commands(cleanup.commands[::-1])
+
     if has_late_child:
         late = PendingCleanup()
         for line in sys.stdin.buffer.read().splitlines():
@@ -113,7 +115,8 @@ def read_until_controller_exits(controller_pid: int) -> PendingCleanup:
         # A fork of the controller could hold the pipe open, so check the parent pid too. Any input
         # that the controller wrote before it died is still read.
         orphaned = os.getppid() != controller_pid
-        if not select.select([0], [], [], 0 if orphaned else PARENT_POLL_INTERVAL_S)[0]:
+        readable, _, _ = select.select([0], [], [], 0 if orphaned else PARENT_POLL_INTERVAL_S)
+        if not readable:
             if orphaned:
                 return cleanup
             continue

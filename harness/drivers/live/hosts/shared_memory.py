@@ -29,6 +29,7 @@ def mapped_segments(pids: Iterable[int]) -> set[str]:
     for pid in pids:
         with suppress(OSError), open(f"/proc/{pid}/maps", errors="replace") as maps:
             for line in maps:
+                # The fifth column has the inode, which for System V is the segment's ID.
                 if f" {SHM_DIRECTORY}/" in line:
                     found.add(f"posix:{line.split()[4]}")
                 elif " /SYSV" in line:

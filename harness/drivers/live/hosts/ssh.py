@@ -269,11 +269,9 @@ class SshHost:
         """
         if not self._opened_at or self._agent.lost_reason:
             return
-        for path, size in await self.call(
-            host_files.list_files,
-            self._remote_directory,
-            *(NODE_LOG_GLOBS if incremental else ALL_LOG_GLOBS),
-        ):
+
+        globs = NODE_LOG_GLOBS if incremental else ALL_LOG_GLOBS
+        for path, size in await self.call(host_files.list_files, self._remote_directory, *globs):
             relative = PurePosixPath(path)
             if (
                 relative.is_absolute()

@@ -75,8 +75,10 @@ def _connect(host: SshHostConfig) -> socket.socket:
         raise InfrastructureError(
             f"{host.name}: {problem}", code=ErrorCode.SSH_CONNECT_FAILED, host=host.name
         ) from None
+
     try:
-        connection = socket.create_connection((str(addresses[0][4][0]), host.port), SSH_TIMEOUT_S)
+        *_, socket_address = addresses[0]
+        connection = socket.create_connection((str(socket_address[0]), host.port), SSH_TIMEOUT_S)
     except ConnectionRefusedError:
         problem = f"connection to {endpoint} refused: check the port, and that sshd is running"
         raise InfrastructureError(
@@ -165,6 +167,7 @@ def _explain_rejection(
             f"{key}; if this is expected, remove the old key: "
             f"ssh-keygen -R '{host.known_hosts_name}' -f {file}"
         )
+
     port = "" if host.port == 22 else f"-p {host.port} "
     remedy = f"verify the fingerprint, then run ssh-keyscan {port}{host.host} >> {file}"
     if str(file) == os.devnull:

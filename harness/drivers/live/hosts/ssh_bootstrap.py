@@ -84,7 +84,9 @@ def is_private(path: str) -> bool:
     owners = {0, os.getuid()}
     while True:
         status = os.stat(directory)
-        is_shared = status.st_mode & 0o022 and not (status.st_mode & 0o1000 and directory != target)
+        others_can_write = status.st_mode & 0o022
+        is_sticky_ancestor = status.st_mode & 0o1000 and directory != target
+        is_shared = others_can_write and not is_sticky_ancestor
         if is_shared or status.st_uid not in owners:
             return False
         owners.add(os.stat("/").st_uid)

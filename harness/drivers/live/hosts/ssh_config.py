@@ -73,6 +73,7 @@ def resolve_host_config(target: SshTarget, ssh_options: SshOptions) -> SshHostCo
             raise InfrastructureError(
                 f"{target}: {problem}: {remedy}", code=ErrorCode.SSH_CONFIG_UNSUPPORTED
             )
+
     host = config.get("hostname", target.host)
     port = target.port or int(config.get("port", 22))
     user = target.user or config.get("user") or getpass.getuser()

@@ -91,6 +91,7 @@ class KnownHostKeys(Struct, frozen=True):
                     return HostKeyStatus.REVOKED
                 if authority in self.authorities and _certifies(parsed, key, host, now):
                     return HostKeyStatus.TRUSTED
+
         if key in self.keys:
             return HostKeyStatus.TRUSTED
         if self.keys:
@@ -114,12 +115,14 @@ def find_known_keys(text: str, name: str) -> KnownHostKeys:
         marker = fields.pop(0) if fields[0].startswith("@") else ""
         if len(fields) < 3:
             continue
-        key = SshPublicKey(fields[1], fields[2])
+
+        hosts, key_type, encoded_key = fields[:3]
+        key = SshPublicKey(key_type, encoded_key)
         if marker == "@revoked":
             known.revoked.append(key.without_certificate())
-        elif marker == "@cert-authority" and _names_host(fields[0], name):
+        elif marker == "@cert-authority" and _names_host(hosts, name):
             known.authorities.append(key)
-        elif not marker and _names_host(fields[0], name):
+        elif not marker and _names_host(hosts, name):
             known.keys.append(key)
     return known
 

@@ -25,12 +25,14 @@ async def check_private_network(hosts: Sequence[Host]) -> None:
     """Raise InfrastructureError if NAT is not one-to-one, or keeps the hosts from each other."""
     if all(host.address == get_public_address(host) for host in hosts):
         return
+
     for first, second in combinations(hosts, 2):
         shares_private = first.address == second.address
         shares_public = get_public_address(first) == get_public_address(second)
         if shares_private != shares_public:
             shared = first.address if shares_private else get_public_address(first)
             raise _make_error(first, f"{second.name} also has the address {shared}")
+
     endpoints = [(host.address, host.protected_port) for host in hosts]
     results = await asyncio.gather(*(host.call(probe_endpoints, endpoints) for host in hosts))
     warnings = []

@@ -72,7 +72,7 @@ def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
     """
     packages = [file for name in COMPILED_PACKAGES for file in _module_files(name)]
     excluded = tuple(f"{PROJECT_PACKAGE}/{directory}/" for directory in EXCLUDED_DIRECTORIES)
-    project = [file for file in _project_files() if not file[0].startswith(excluded)]
+    project = [(name, path) for name, path in _project_files() if not name.startswith(excluded)]
     if ":" in system:
         project += _user_module_files(system.partition(":")[0])
     return _make_archive("packages", packages), _make_archive("project", project)
@@ -209,6 +209,7 @@ def install_archives(
         token = uuid.uuid4().hex[:8]
         _upload_archives(host, transport, missing, report["cache"], token)
         report = _run_bootstrap(host, transport, command, archives, token) or report
+
     still_missing = [archive.name for archive in archives if archive.name not in report["there"]]
     if still_missing:
         cache = report["cache"]
@@ -263,9 +264,10 @@ def _find_python(
         The command that runs it, and a report of its version, its ABI and which `archives` are
             already installed.
     """
-    local_python = f"python{sys.version_info[0]}.{sys.version_info[1]}"
+    local_python = f"python{sys.version_info.major}.{sys.version_info.minor}"
+    candidates = [python] if python else [local_python, "python3"]
     unsuitable = []
-    for command in [python] if python else [local_python, "python3"]:
+    for command in candidates:
         report = _run_bootstrap(host, transport, command, archives, "")
         if report is None:
             continue
@@ -275,6 +277,7 @@ def _find_python(
         unsuitable.append(
             f"{command} is {'.'.join(map(str, report['version']))} ({report['suffix']})"
         )
+
     hint = f"install {local_python} on the host, or set `python` in the plan's driver_options"
     if not unsuitable:
         raise InfrastructureError(
@@ -314,11 +317,14 @@ def _run_bootstrap(
     code, out, err = run_ssh_command(
         host, transport, f"{shlex.quote(command)} -", script, timeout_s
     )
+
     lines = [line for line in out.splitlines() if line.startswith(ssh_bootstrap.REPORT_PREFIX)]
     if lines:
-        report: dict[str, Any] = json.loads(lines[-1][len(ssh_bootstrap.REPORT_PREFIX) :])
+        report: dict[str, Any] = json.loads(lines[-1].removeprefix(ssh_bootstrap.REPORT_PREFIX))
         return report
-    if code == 0 or (code not in (126, 127) and err.strip()):
+
+    is_missing = code in (126, 127)  # The shell could not execute or find the command.
+    if code == 0 or (not is_missing and err.strip()):
         last_line = (err.strip() or out.strip() or "no output").splitlines()[-1]
         raise InfrastructureError(
             f"{host}: {command} failed to run the setup script: {truncate_middle(last_line)}",

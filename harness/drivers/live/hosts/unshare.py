@@ -56,13 +56,15 @@ def enter_user_namespace() -> None:
     if not can_gain_capabilities():
         return
     # Try it in a child first: some kernels refuse halfway through, and that cannot be undone.
-    if not (child_pid := os.fork()):
+    child_pid = os.fork()
+    if child_pid == 0:
         try:
             _unshare_user_namespace()
             os._exit(0)
         finally:
             os._exit(1)
-    if not os.waitpid(child_pid, 0)[1]:
+    _, status = os.waitpid(child_pid, 0)
+    if status == 0:
         _unshare_user_namespace()
 
 
@@ -129,6 +131,7 @@ def has_private_mounts() -> bool:
 def list_mount_points() -> list[Path]:
     """Return the mount points that this thread sees."""
     rows = Path("/proc/thread-self/mounts").read_bytes().splitlines()
+    # The second column is the path, in which spaces and the like are octal escapes.
     paths = (row.split(b" ")[1].decode("unicode_escape").encode("latin-1") for row in rows)
     return [Path(os.fsdecode(path)) for path in paths]
 
@@ -206,9 +209,7 @@ def _effective_capabilities() -> int:
 def _set_capabilities(effective: int, inheritable: int) -> None:
     """Set this thread's capability masks. The permitted set becomes equal to `effective`."""
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
-    parts = [
-        part >> shift & 0xFFFFFFFF
-        for shift in (0, 32)
-        for part in (effective, effective, inheritable)
-    ]
-    call_libc("capset", header, (ctypes.c_uint32 * 6)(*parts))
+    masks = (effective, effective, inheritable)  # Effective, permitted and inheritable.
+    low_words = [mask & 0xFFFFFFFF for mask in masks]
+    high_words = [(mask >> 32) & 0xFFFFFFFF for mask in masks]
+    call_libc("capset", header, (ctypes.c_uint32 * 6)(*low_words, *high_words))

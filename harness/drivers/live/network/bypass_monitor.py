@@ -111,6 +111,7 @@ class BypassMonitor:
         return [*(flow.with_messages(sizes) for flow, sizes in flows.items()), *self._unix_flows]
 
     def _identify_flow(self, node: MonitoredNode, packets: _PacketCount) -> TrafficFlow | None:
+        """Return the flow to which packets belong, or None if they did not bypass the relays."""
         address = packets.address
         port = packets.port
         is_local = address.startswith("127.") or address == node.host.address

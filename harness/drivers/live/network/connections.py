@@ -50,6 +50,7 @@ PROOF_LABEL = b"proof"
 SocketAddress = tuple[str, int]  # An IPv4 address and a port.
 MessageCallback = Callable[[NodeId, Message, Nanos], None]
 P = TypeVar("P", bound=asyncio.Protocol)
+LENGTH_BYTES = 4  # The size of the length prefix of a frame.
 
 
 class FramedConnection(asyncio.Protocol):
@@ -148,13 +149,13 @@ def scan_frames(data: bytes) -> tuple[int, int]:
     """
     end = count = 0
     size = len(data)
-    while end + 4 <= size:
-        length = int.from_bytes(data[end : end + 4], "big")
+    while end + LENGTH_BYTES <= size:
+        length = int.from_bytes(data[end : end + LENGTH_BYTES], "big")
         if not 0 < length <= MAX_FRAME_BYTES:
             raise _frame_length_error(length)
-        if end + 4 + length > size:
+        if end + LENGTH_BYTES + length > size:
             break
-        end += 4 + length
+        end += LENGTH_BYTES + length
         count += 1
     return end, count
 
@@ -172,7 +173,7 @@ def split_frames(data: bytes) -> list[bytes]:
     start = 0
     size = len(data)
     while start < size:
-        end = start + 4 + int.from_bytes(data[start : start + 4], "big")
+        end = start + LENGTH_BYTES + int.from_bytes(data[start : start + LENGTH_BYTES], "big")
         frames.append(data[start:end])
         start = end
     return frames
@@ -200,7 +201,7 @@ class FrameCodec:
             encoded = name.encode()
             header = self._headers[name] = bytes([len(encoded)]) + encoded
         body = self._encode((message, sent))
-        return b"".join(((len(header) + len(body)).to_bytes(4, "big"), header, body))
+        return b"".join(((len(header) + len(body)).to_bytes(LENGTH_BYTES, "big"), header, body))
 
     def decode(self, data: bytes) -> tuple[list[tuple[NodeId, Message, Nanos]], bytes]:
         """Return `(name, message, sent)` for each complete frame in `data`, and the other bytes.
@@ -212,14 +213,18 @@ class FrameCodec:
         start = 0
         size = len(data)
         try:
-            while start + 4 <= size:
-                end = start + 4 + int.from_bytes(data[start : start + 4], "big")
+            while start + LENGTH_BYTES <= size:
+                content_start = start + LENGTH_BYTES
+                length = int.from_bytes(data[start:content_start], "big")
+                end = content_start + length
                 if end > size:
-                    if end - start - 4 > MAX_FRAME_BYTES:
-                        raise _frame_length_error(end - start - 4)
+                    if length > MAX_FRAME_BYTES:
+                        raise _frame_length_error(length)
                     break
-                body_start = start + 5 + data[start + 4]
-                name = self._decode_name(data[start + 5 : body_start])
+
+                name_start = content_start + 1  # After one byte with the name's length.
+                body_start = name_start + data[content_start]
+                name = self._decode_name(data[name_start:body_start])
                 message, sent = self._decode(data[body_start:end])
                 messages.append((name, message, sent))
                 start = end

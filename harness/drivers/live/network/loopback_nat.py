@@ -110,9 +110,13 @@ def find_unreachable_services(
     ports = {port for node in nodes for port in node.ports.values()}
     addresses = {node.address for node in nodes}
     (listing,) = [item["set"] for item in json.loads(nft_output)["nftables"] if "set" in item]
-    return [
-        f"{address}:{port}"
-        for address, port in (element["concat"] for element in listing.get("elem", ()))
-        if address not in addresses
-        and ((port in host_ports and port not in ports) or not address.startswith("127."))
-    ]
+
+    services = []
+    for element in listing.get("elem", ()):
+        address, port = element["concat"]
+        if address in addresses:
+            continue
+        is_host_service = port in host_ports and port not in ports
+        if is_host_service or not address.startswith("127."):
+            services.append(f"{address}:{port}")
+    return services

@@ -74,7 +74,9 @@ class NfqueueShaper:
         for link in action.links:
             source, target = link
             queues = self._queues[source if target == CLIENTS else target]
-            matches.setdefault(queues, {})[link] = self._match_link(link)[1]
+            _, match = self._match_link(link)
+            matches.setdefault(queues, {})[link] = match
+
         async with self._lock:
             additions = [queues.apply_fault(action, links) for queues, links in matches.items()]
             results = await asyncio.gather(*additions, return_exceptions=True)

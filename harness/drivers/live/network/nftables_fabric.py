@@ -74,17 +74,12 @@ async def netem_unavailable_reason(hosts: HostGroup) -> str:
     for host in one_host_per_kernel(hosts):
         try:
             result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
-            filtered_devices = (
-                []
-                if result.exit_code
-                else tc_nft_commands.parse_filtered_devices(
-                    await _run_batch("tc", host, tc_nft_commands.TC_SHOW_STATS)
-                )
-            )
+            if result.exit_code:
+                return f"{host.name} has no netem ({result.first_line}): it requires {NETEM_HINT}"
+            statistics = await _run_batch("tc", host, tc_nft_commands.TC_SHOW_STATS)
+            filtered_devices = tc_nft_commands.parse_filtered_devices(statistics)
         except InfrastructureError as error:
             return f"{error}: netem requires {NETEM_HINT}"
-        if result.exit_code:
-            return f"{host.name} has no netem ({result.first_line}): it requires {NETEM_HINT}"
         if filtered_devices:
             return (
                 f"{host.name} already has traffic filters on {filtered_devices[0]} (see `tc qdisc`)"
@@ -144,7 +139,11 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         self._hosts = hosts
         self._table = f"weaklink_{hosts.token}"
         first_port = base_port or DEFAULT_BASE_PORT
-        self._ports = {n: (first_port + 2 * i, first_port + 2 * i + 1) for i, n in enumerate(names)}
+        # Each node has a port for its peers and a port for clients.
+        self._ports = {
+            node: (first_port + 2 * index, first_port + 2 * index + 1)
+            for index, node in enumerate(names)
+        }
         self._match_ports = match_ports
         self._shaping = shaping
         shaper_type = NfqueueShaper if shaping.no_netem_reason else NetemShaper
@@ -161,7 +160,9 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
         """Return the real address and peer port of every other node."""
         return {
-            n: (self._get_address(n), ports[0]) for n, ports in self._ports.items() if n != node
+            peer: (self._get_address(peer), peer_port)
+            for peer, (peer_port, _) in self._ports.items()
+            if peer != node
         }
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
@@ -196,18 +197,19 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         if isinstance(action, ShapeLinks) and tc_nft_commands.list_shaping_effects(action):
             await self._shaper.apply_fault(action)
             return
+
         self._last_fault_id += 1
         probability = 1.0 if isinstance(action, DropLinks) else action.loss
         rules: dict[int, list[tc_nft_commands.PacketMatch]] = {}
         for link in dict.fromkeys(action.links):
             host, rule = self._match_link(link)
             rules.setdefault(id(host), []).append(replace(rule, probability=probability))
+
         fault_id = self._last_fault_id
         hosts = self._get_affected_hosts(action)
         additions = [self._add_rules(host, rules[id(host)], fault_id) for host in hosts]
-        errors = [
-            e for e in await asyncio.gather(*additions, return_exceptions=True) if e is not None
-        ]
+        results = await asyncio.gather(*additions, return_exceptions=True)
+        errors = [result for result in results if result is not None]
         if errors:
             removals = [self._remove_rules(host, fault_id) for host in hosts]
             await asyncio.gather(*removals, return_exceptions=True)
@@ -401,10 +403,11 @@ class NetemShaper:
         devices = [f"wl{self._token}{count + i}" for i in range(len(links))]
         self._devices.update(zip(links, map(NetemDevice, devices), strict=True))
         self._register_cleanup(host, [["ip", "link", "del", device] for device in devices])
-        script = "".join(
-            map(tc_nft_commands.format_add_ifb, devices)
-        ) + tc_nft_commands.format_route_queries([rule.address for rule in rules])
+
+        script = "".join(map(tc_nft_commands.format_add_ifb, devices))
+        script += tc_nft_commands.format_route_queries([rule.address for rule in rules])
         interfaces = tc_nft_commands.parse_route_devices(await _run_batch("ip", host, script))
+
         unhooked = [
             interface
             for interface in dict.fromkeys(interfaces)
@@ -414,6 +417,7 @@ class NetemShaper:
         self._register_cleanup(
             host, [["tc", "qdisc", "del", "dev", interface, "clsact"] for interface in unhooked]
         )
+
         return "".join(
             [
                 *map(tc_nft_commands.format_add_clsact, unhooked),

@@ -51,5 +51,6 @@ class PacketSchedule:
         """Remove the packets that are due, and return their IDs in the order of release."""
         due = []
         while self._waiting and self._waiting[0][0] <= now:
-            due.append(heapq.heappop(self._waiting)[2])
+            _, _, packet_id = heapq.heappop(self._waiting)
+            due.append(packet_id)
         return due

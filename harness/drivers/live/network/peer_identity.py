@@ -23,7 +23,13 @@ from msgspec import Struct
 
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
-from weaklink.harness.drivers.live.port_reservation import iter_session_sockets, read_tcp_table
+from weaklink.harness.drivers.live.port_reservation import (
+    INODE_COLUMN,
+    LOCAL_ADDRESS_COLUMN,
+    STATE_COLUMN,
+    iter_session_sockets,
+    read_tcp_table,
+)
 from weaklink.harness.history.node_state import NodeId
 
 MARK_ENV_VAR = "WEAKLINK_MARK"  # Read by native/reuseport.c.
@@ -47,6 +53,9 @@ BPF_LOAD = 0x20
 BPF_AND = 0x54
 BPF_JEQ = 0x15
 BPF_RET = 0x06
+
+NETLINK_HEADER = struct.Struct("=IHHII")  # Length, type, flags, sequence number and port ID.
+DIAG_INODE_OFFSET = 68  # In struct inet_diag_msg.
 
 
 class SynPattern(Struct, frozen=True):
@@ -78,6 +87,7 @@ def assign_syn_patterns(addresses: NodeAddresses) -> dict[NodeId, SynPattern]:
     """
     packed_ips = {node: socket.inet_aton(address.address) for node, address in addresses.items()}
     if len(set(packed_ips.values())) == len(addresses) > 1:
+        # The source address is at offset 12 of the IP header.
         return {
             node: SynPattern(12, 0xFFFFFFFF, int.from_bytes(packed_ip))
             for node, packed_ip in packed_ips.items()
@@ -161,7 +171,8 @@ class SynBlackhole:
     @property
     def dropped(self) -> int:
         """The number of packets dropped since dropping was last enabled."""
-        for sink in self._sockets[:1]:
+        if self._sockets:
+            sink = self._sockets[0]
             with contextlib.suppress(OSError):
                 meminfo = sink.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, 4 * (SK_MEMINFO_DROPS + 1))
                 return int(struct.unpack_from("=I", meminfo, 4 * SK_MEMINFO_DROPS)[0])
@@ -213,30 +224,33 @@ def _find_inode_by_netlink(local: Address, remote: Address) -> str:
     """
     if sys.platform != "linux":
         return ""
+
+    # The request is a struct inet_diag_req_v2 for sockets in any state; see sock_diag(7).
     endpoints = [struct.pack("!H", port) for _, port in (local, remote)]
     endpoints += [socket.inet_aton(host).ljust(16, b"\0") for host, _ in (local, remote)]
     socket_id = b"".join([*endpoints, bytes(4), b"\xff" * 8])  # Any interface, any cookie.
     request = struct.pack("=BBBxI", socket.AF_INET, socket.IPPROTO_TCP, 0, 0xFFFFFFFF) + socket_id
-    header = struct.pack("=IHHII", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, 0, 0)
+    header = NETLINK_HEADER.pack(
+        NETLINK_HEADER.size + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, 0, 0
+    )
+
     with (
         contextlib.suppress(OSError),
         socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG) as netlink,
     ):
         netlink.send(header + request)
         response = netlink.recv(4096)
-        if struct.unpack_from("=H", response, 4)[0] == SOCK_DIAG_BY_FAMILY:  # Not an error reply.
-            return str(struct.unpack_from("=I", response, 16 + 68)[0])
+        _, message_type, *_ = NETLINK_HEADER.unpack_from(response)
+        if message_type == SOCK_DIAG_BY_FAMILY:  # Not an error reply.
+            (inode,) = struct.unpack_from("=I", response, NETLINK_HEADER.size + DIAG_INODE_OFFSET)
+            return str(inode)
     return ""
 
 
 def _find_inode_in_proc(port: int) -> str:
     """Scan /proc/net/tcp for a connected socket with this local port; return its inode or ""."""
     port_suffix = f":{port:04X}"
-    return next(
-        (
-            row[9]
-            for row in read_tcp_table()
-            if row[1].endswith(port_suffix) and row[3] == TCP_ESTABLISHED
-        ),
-        "",
-    )
+    for row in read_tcp_table():
+        if row[LOCAL_ADDRESS_COLUMN].endswith(port_suffix) and row[STATE_COLUMN] == TCP_ESTABLISHED:
+            return row[INODE_COLUMN]
+    return ""

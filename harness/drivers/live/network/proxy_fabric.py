@@ -161,7 +161,12 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
         self._base_port = base_port
         self._seed = seed
         self._secret = secret
-        self._links = [(a, b) for b in self._names for a in (CLIENTS, *self._names) if a != b]
+        self._links = [
+            (source, target)
+            for target in self._names
+            for source in (CLIENTS, *self._names)
+            if source != target
+        ]
         self._addresses: dict[DirectedLink, SocketAddress] = {}
         self._proxies_by_tag: dict[str, list[ProxyHandle]] = {}
         self._proxies: dict[int, ProxyHandle] = {}
@@ -173,9 +178,10 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
 
     def _get_link_host(self, link: DirectedLink) -> Host:
         """Return the host of the proxy that carries a link."""
-        if self._hosts.kind != "ssh" or link[0] == CLIENTS:
+        source, _ = link
+        if self._hosts.kind != "ssh" or source == CLIENTS:
             return self._hosts.controller_host
-        return self._hosts.by_node[link[0]]
+        return self._hosts.by_node[source]
 
     async def open(self) -> None:
         """Start the proxies and open all links."""
@@ -186,7 +192,7 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
         await proxy.start()
         base = self._base_port
         ports = {link: base + i if base else 0 for i, link in enumerate(self._links)}
-        link_ports = [(a, b, ports[a, b]) for a, b in proxy.links]
+        link_ports = [(source, target, ports[source, target]) for source, target in proxy.links]
         self._addresses |= await proxy.open_links(link_ports, self._seed, self._secret)
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
@@ -205,7 +211,11 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
 
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
         """Return the proxy address through which a node reaches each of its peers."""
-        return {b: address for (a, b), address in self._addresses.items() if a == node}
+        return {
+            target: address
+            for (source, target), address in self._addresses.items()
+            if source == node
+        }
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
         """Return the proxy address through which clients reach each node."""
@@ -229,13 +239,16 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
     def _get_proxies_to(self, node: NodeId) -> list[ProxyHandle]:
         """Return the proxy processes that forward messages to this node."""
         proxies = self._proxies.values()
-        return [p for p in proxies if any(target == node for _, target in p.links)]
+        return [proxy for proxy in proxies if any(target == node for _, target in proxy.links)]
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Send a link fault to each proxy process that carries one of its links."""
         assignments = []
         for proxy in self._proxies.values():
-            carried = {*proxy.links, *((b, a) for a, b in proxy.links if a == CLIENTS)}
+            carried = {
+                *proxy.links,
+                *((target, source) for source, target in proxy.links if source == CLIENTS),
+            }
             links = tuple(link for link in action.links if link in carried)
             if links:
                 assignments.append((proxy, replace(action, links=links)))

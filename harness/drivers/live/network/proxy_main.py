@@ -25,6 +25,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS, HealLinks
 from weaklink.harness.drivers.live import child_runtime, control_channel
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
 from weaklink.harness.drivers.live.network.connections import (
+    LENGTH_BYTES,
     MAX_BUFFER_BYTES,
     RECONNECT_DELAY_S,
     AuthenticatingListener,
@@ -320,7 +321,8 @@ class ProxyLink:
             return
         if not may_reorder:
             # Without `reorder`, preserve FIFO order as TCP does, separately for each client.
-            name = frame[5 : 5 + frame[4]]
+            name_start = LENGTH_BYTES + 1  # After one byte with the name's length.
+            name = frame[name_start : name_start + frame[LENGTH_BYTES]]
             self._last_arrival[name] = arrival = max(arrival, self._last_arrival.get(name, 0))
         for delay in copy_delays:
             self._sequence += 1
@@ -336,11 +338,13 @@ class ProxyLink:
                 self._rules.count_dropped()
             else:
                 self._forward(frame, 1)
+
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         if self._queue:
-            self._timer = self._loop.call_later((self._queue[0][0] - now) / 1e9, self._deliver_due)
+            next_arrival, _, _ = self._queue[0]
+            self._timer = self._loop.call_later((next_arrival - now) / 1e9, self._deliver_due)
         else:
             self._last_arrival.clear()
 

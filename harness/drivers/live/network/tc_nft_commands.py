@@ -109,6 +109,7 @@ def _format_netem(shapes: Sequence[ShapeLinks]) -> str:
     jitter = sum(shape.jitter for shape in shapes)
     if any(shape.reorder for shape in shapes):
         delay = max(delay, MAX_REORDER_DELAY)
+
     clauses = [f"netem limit {NETEM_QUEUE_LIMIT} rate {NETEM_RATE}"]
     if delay or jitter:
         clauses.append(f"delay {_format_microseconds(delay)} {_format_microseconds(jitter)}")
@@ -146,12 +147,11 @@ class NetemCounters(Struct, frozen=True):
         lost = self.lost - baseline.lost
         reordered = self.reordered - baseline.reordered
         forwarded = self.forwarded - baseline.forwarded
+        received = self.received - baseline.received
         counts = {
             "delayed": forwarded - reordered if shape.delay or shape.jitter else 0,
             "lost": lost if shape.loss else 0,
-            "duplicated": forwarded + lost - (self.received - baseline.received)
-            if shape.duplicate
-            else 0,
+            "duplicated": forwarded + lost - received if shape.duplicate else 0,
             "reordered": reordered if shape.reorder else 0,
         }
         return {name: count for name, count in counts.items() if count > 0}

@@ -218,11 +218,14 @@ class RelayGroup:
         return self._start_task(self._send_copy(link, target, copy)).cancel
 
     async def _send_copy(self, link: DirectedLink, target: Address, copy: RequestCopy) -> None:
+        """Repeat a request on a new connection, and pass what the server answers to `copy`."""
         with contextlib.suppress(OSError):
             await self._wait_until_healed(link)
             reader, writer = await self._connect(link, target)
             with contextlib.closing(writer):
-                self.sources[writer.get_extra_info("sockname")[1]] = link[0]
+                source, _ = link
+                local_port = writer.get_extra_info("sockname")[1]
+                self.sources[local_port] = source
                 writer.write(copy.on_connect())
                 while data := await reader.read(CHUNK_BYTES):
                     _write_if_open(writer, copy.on_data(data) or b"")
@@ -257,24 +260,28 @@ class RelayGroup:
         self, link: DirectedLink, target: Address, client: Streams, server: Streams
     ) -> None:
         """Forward both directions of a connection, until both have ended or one fails."""
-        from_client: asyncio.StreamReader | InterceptedStream = client[0]
-        from_server: asyncio.StreamReader | InterceptedStream = server[0]
+        client_reader, client_writer = client
+        server_reader, server_writer = server
+        from_client: asyncio.StreamReader | InterceptedStream = client_reader
+        from_server: asyncio.StreamReader | InterceptedStream = server_reader
         pumps = []
-        writers = client[1], server[1]
+        writers = client_writer, server_writer
+
         send_copy = partial(self._start_copy, link, target)
-        if connection := self.interception.create_connection(
-            link, writers, self._rng.random, send_copy
-        ):
+        connection = self.interception.create_connection(link, writers, self._rng.random, send_copy)
+        if connection:
             pumps += [
-                connection.read(client[0], is_from_client=True),
-                connection.read(server[0], is_from_client=False),
+                connection.read(client_reader, is_from_client=True),
+                connection.read(server_reader, is_from_client=False),
             ]
-            if peer := client[1].get_extra_info("peername"):
+            if peer := client_writer.get_extra_info("peername"):
                 connection.set_client_port(self.find_real_peer(peer)[1])
             from_client = connection.to_server
             from_server = connection.to_client
-        upstream = RelayDirection(link, client[1], server[1])
-        downstream = RelayDirection((link[1], link[0]), server[1], client[1])
+
+        client_node, server_node = link
+        upstream = RelayDirection(link, client_writer, server_writer)
+        downstream = RelayDirection((server_node, client_node), server_writer, client_writer)
         pumps += [
             self._forward_stream(upstream, from_client),
             self._forward_stream(downstream, from_server),
@@ -287,11 +294,12 @@ class RelayGroup:
             await self._forward_reset(error.direction, is_lost=True)
             raise
         except OSError:
-            await self._forward_reset(upstream if client[1].is_closing() else downstream)
+            await self._forward_reset(upstream if client_writer.is_closing() else downstream)
             raise
         finally:
             if connection:
                 connection.unregister()
+
         for writer in writers:  # Send the data that is still buffered.
             writer.close()
             await writer.wait_closed()

@@ -128,19 +128,15 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             target: create_relays_to(address, *(source for source in addresses if source != target))
             for target, address in addresses.items()
         }
-        routes: dict[NodeId, NodeAddresses] = {
-            source: {
-                target: create_relays_to(address, source)
-                if by_name and source != target
-                else shared[target]
-                for target, address in addresses.items()
-            }
-            for source in addresses
-        }
-        return routes | {
-            CLIENTS: {
-                target: create_relays_to(address, CLIENTS) for target, address in addresses.items()
-            }
+
+        def find_route(source: NodeId, target: NodeId) -> NodeAddress:
+            if source == CLIENTS or (by_name and source != target):
+                return create_relays_to(addresses[target], source)
+            return shared[target]
+
+        return {
+            source: {target: find_route(source, target) for target in addresses}
+            for source in (*addresses, CLIENTS)
         }
 
     def _identify_source(
@@ -166,6 +162,7 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             if isinstance(fault, DropLinks)
             for link in fault.links
         }
+
         for relay in self._relays:
             links_by_source = {
                 source: {(source, relay.node), (relay.node, source)} for source in relay.sources
@@ -205,6 +202,11 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             await self._healed.wait_for(lambda: not self._find_partitions(link))
 
     async def _wait_for_delivery(self, direction: RelayDirection) -> None:
+        """Wait for as long as partitions and packet loss would delay data over real TCP.
+
+        Raises:
+            AbandonedConnectionError: If the sender has given up during a partition.
+        """
         link = direction.link
         started = time.monotonic()
         if self._find_partitions(link):
@@ -213,6 +215,7 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             has_expired = time.monotonic() - started > get_orphan_timeout(link[0]) / SECOND
             if direction.sender.is_closing() or (has_expired and activity and not activity.is_open):
                 raise AbandonedConnectionError(direction)
+
         await self._wait_for_acknowledgment(direction)
         delay = MIN_RETRANSMIT_DELAY
         while self._is_lost(link):
