@@ -216,6 +216,7 @@ class Simulation(FaultInjector):
         self._timed_out = False
         if for_ is None and until is None:
             raise UserError("run() requires a duration (`for_`), a condition (`until`), or both")
+
         timeout = parse_duration("10m" if for_ is None else for_)
         self._awaited_program = until if isinstance(until, SimulatedProgram) else None
         self._simulator.should_stop = (
@@ -225,6 +226,7 @@ class Simulation(FaultInjector):
         if callable(until):
             self._poll_condition(self._run_count, until)
         self._simulator.run()
+
         if self._timed_out and until is not None:
             message = "the `until` condition did not become true"
             if isinstance(until, SimulatedProgram):
@@ -287,7 +289,11 @@ class Simulation(FaultInjector):
 
     def _apply(self, actions: Sequence[Action]) -> Sequence[ActionResult]:
         __tracebackhide__ = True
-        restarted = {a.node: self._killed[a.node] for a in actions if isinstance(a, StartNode)}
+        restarted = {
+            action.node: self._killed[action.node]
+            for action in actions
+            if isinstance(action, StartNode)
+        }
         results = [self._apply_action(action) for action in actions]
         for host, (programs, ports) in restarted.items():
             self._await_ports(host, programs, ports)
@@ -322,7 +328,11 @@ class Simulation(FaultInjector):
         return ActionResult(True)
 
     def _running_programs(self, host: str) -> list[SimulatedProgram]:
-        return [p for p in self._programs if p.host == host and p.exit_code is None]
+        return [
+            program
+            for program in self._programs
+            if program.host == host and program.exit_code is None
+        ]
 
     def _listening_ports(self, host: str) -> set[int]:
         """Return the TCP ports on which a host listens, except those that may change on restart."""
@@ -344,7 +354,11 @@ class Simulation(FaultInjector):
 
         has_other_faults = any(fault.ended is None for fault in self.faults)
         deadline = self.now + (DEGRADED_READY_TIMEOUT_S if has_other_faults else READY_TIMEOUT_S)
-        while not is_ready() and self.now < deadline and any(p.exit_code is None for p in programs):
+        while (
+            not is_ready()
+            and self.now < deadline
+            and any(program.exit_code is None for program in programs)
+        ):
             self.run(POLL_INTERVAL / SECOND)
         if not (is_ready() or has_other_faults):
             missing = min(ports - self._listening_ports(host))

@@ -403,17 +403,15 @@ class _ControllerSession:
             plan = self._run_spec[0]
             self._simulator.scheduler.start_rounds(origin, getattr(plan, "time_limit", 0))
             if self.pending_breakpoint:
-                self._simulator.call_at(origin + self.pending_breakpoint[1], self._open_debugger)
-        if call.op is not None:
-            method = (
-                interpreter.on_completion
-                if call.method == "completed"
-                else interpreter.on_observation
-            )
-            return encode_commands(method(call.op, call.now))
-        return encode_commands(
-            (interpreter.start if call.method == "start" else interpreter.on_wake)(call.now)
-        )
+                _, break_at = self.pending_breakpoint
+                self._simulator.call_at(origin + break_at, self._open_debugger)
+
+        if call.op is None:
+            handle_time = interpreter.start if call.method == "start" else interpreter.on_wake
+            return encode_commands(handle_time(call.now))
+        if call.method == "completed":
+            return encode_commands(interpreter.on_completion(call.op, call.now))
+        return encode_commands(interpreter.on_observation(call.op, call.now))
 
     def _open_debugger(self) -> None:
         """Open the debugger in the node that `--debug` names, if that node is running."""
@@ -433,7 +431,8 @@ class _ControllerSession:
         stored in the original hook here.
         """
         self._result = pickle.loads(result)
-        if hook := self._run_spec[2]:
+        hook = self._run_spec[2]
+        if hook:
             hook.effect = hook_effect
         self._simulator.should_stop = True
 
@@ -517,14 +516,16 @@ class _ControllerSession:
         is_up = process.sim_pid in self._simulator.processes and not process.host.is_paused
         if not is_up or self._simulator.now < self._paused_until.get(process.host.name, 0):
             return False
+
         choose = self._simulator.scheduler.choose
-        kind = KILL_POINT_KINDS[
-            choose(f"doom {process.name}", len(KILL_POINT_KINDS)) % len(KILL_POINT_KINDS)
-        ]
+        choice = choose(f"doom {process.name}", len(KILL_POINT_KINDS))
+        kind = KILL_POINT_KINDS[choice % len(KILL_POINT_KINDS)]
         if not kind:
             return False
+
         has_files = self._simulator.shim_path and any(Path(process.host.node_dir).glob("data/*"))
-        kind = kind if has_files and not isinstance(process, NativeServer) else KILL_AFTER_SEND
+        if not has_files or isinstance(process, NativeServer):
+            kind = KILL_AFTER_SEND
         event = kind, 1 + choose(f"point {process.name}", KILL_POINT_RANGE)
         for target in self._simulator.processes_on(process.host):
             self._simulator.call_at(self._simulator.now, self._simulator.deliver, target, [event])

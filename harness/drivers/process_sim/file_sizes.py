@@ -44,6 +44,7 @@ class FileSizeTracker:
         With `only_if_changed`, return None if the result would equal the previous one.
         """
         previous = self._sizes.copy()
+        # The watch descriptor -1 means that a directory could not be watched.
         needs_scan = not self._directories or -1 in self._directories
         changed = set()
         for watch, mask, name in self._read_events():
@@ -51,6 +52,7 @@ class FileSizeTracker:
                 changed.add(os.path.join(self._directories[watch], name))
             else:  # A directory has changed, or the queue has overflowed.
                 needs_scan = True
+
         if needs_scan:
             self._sizes.clear()
             changed = set(self._watch_and_list_files())

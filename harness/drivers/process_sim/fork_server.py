@@ -235,24 +235,29 @@ def fork_program(
     python = _parse_python_command(command, environment.get("PATH", os.defpath), work_dir)
     if python is None or not os.path.isdir(work_dir):
         return None
+
     python_path = environment["PYTHONPATH"].split(os.pathsep)
-    shared_path = [item for item in python_path if os.path.isabs(item)]
+    shared_path = [entry for entry in python_path if os.path.isabs(entry)]
     script = os.path.realpath(os.path.join(work_dir, python.target))
     # Relative entries are resolved separately for each child.
-    private_path = [os.path.join(work_dir, item) for item in python_path if item not in shared_path]
+    private_path = [
+        os.path.join(work_dir, entry) for entry in python_path if entry not in shared_path
+    ]
     if "-P" not in python.interpreter:
         private_path.insert(0, work_dir if python.mode else os.path.dirname(script))
+
     interpreter_env = {
-        name: item for name, item in environment.items() if INTERPRETER_ENV_VARS.fullmatch(name)
+        name: value for name, value in environment.items() if INTERPRETER_ENV_VARS.fullmatch(name)
     }
-    if any(STABLE_ROOT in item for item in interpreter_env.values()):
+    if any(STABLE_ROOT in value for value in interpreter_env.values()):
         return None
+
     key = ForkServerKey(
         python.interpreter,
         _preloadable_imports(
             python,
             script,
-            [*private_path, *(item for item in shared_path if "-packages" not in item)],
+            [*private_path, *(entry for entry in shared_path if "-packages" not in entry)],
         ),
         tuple(sorted({**interpreter_env, "PYTHONPATH": os.pathsep.join(shared_path)}.items())),
         tuple(sorted({*environment.keys() - interpreter_env.keys(), "HOME"})),
@@ -267,6 +272,7 @@ def fork_program(
         os.path.abspath(cwd),
         view.to_guest_path(os.path.abspath(log)),
     )
+
     with _lock:
         server = _get_server(key)
         if server.modules is None or server.modules & _module_names_in(private_path):
@@ -284,12 +290,15 @@ def _get_server(key: ForkServerKey) -> ForkServer:
     if server is not None and server.has_died:
         server.close()
         server = None
-    if server is None and (server := ForkServer(key)).has_compiled:
-        server.close()  # Compiling changes the memory layout, and thus the order of sets.
+    if server is None:
         server = ForkServer(key)
-    for evicted in [key for key, other in _servers.items() if not other.unreaped_forks][
-        : 1 - MAX_FORK_SERVERS
-    ]:
+        if server.has_compiled:
+            server.close()  # Compiling changes the memory layout, and thus the order of sets.
+            server = ForkServer(key)
+
+    unused = [other_key for other_key, other in _servers.items() if not other.unreaped_forks]
+    keep_count = MAX_FORK_SERVERS - 1  # Leave room for `server`.
+    for evicted in unused[:-keep_count]:
         _servers.pop(evicted).close()
     _servers[key] = server
     return server
@@ -302,6 +311,7 @@ def _parse_python_command(command: Sequence[str], path: str, cwd: str) -> Python
     args = list(command[1:])
     if not program:
         return None
+
     if not PYTHON_NAME_PATTERN.fullmatch(os.path.basename(program)):
         with open(program, "rb") as script:
             first_line = script.readline(200).decode(errors="replace")
@@ -313,11 +323,13 @@ def _parse_python_command(command: Sequence[str], path: str, cwd: str) -> Python
         ):
             return None
         return _parse_python_command([*shebang, program, *args], path, cwd)
+
     interpreter = [program]
     while args and INTERPRETER_OPTION.fullmatch(args[0]):
         interpreter.append(args.pop(0))
     if len(args) > 1 and args[0] in ("-m", "-c"):
-        return PythonCommand(tuple(interpreter), args[0], args[1], (args[0], *args[2:]))
+        mode, target, *program_args = args
+        return PythonCommand(tuple(interpreter), mode, target, (mode, *program_args))
     if args and os.path.isfile(os.path.join(cwd, args[0])):
         if not args[0].endswith((".zip", ".pyz", ".pyc")):
             return PythonCommand(tuple(interpreter), "", args[0], tuple(args))

@@ -58,6 +58,7 @@ class FileSystemView:
         self._namespaces = workspace / "ns"
         for directory in (self._layers_dir, mount_point, self.run_dir):
             directory.mkdir(parents=True, exist_ok=True)
+
         self._overlaid = _directories_to_overlay() if isolates_writes else []
         required = [Path.cwd(), Path(tempfile.gettempdir()).resolve()] if isolates_writes else []
         args: list[str | Path] = [self._layers_dir, workspace, self.run_dir]
@@ -68,10 +69,12 @@ class FileSystemView:
             stdout=subprocess.PIPE,
         )
         assert self._helper.stdout
+        # The helper prints a line for each path that it could not mount, with the reason.
         lines = os.fsdecode(self._helper.stdout.read()).splitlines()
         problems = {Path(path): text for path, _, text in (line.partition("\0") for line in lines)}
         if Path("/") not in problems:
             self._namespaces.symlink_to(f"/proc/{self._helper.pid}/ns")
+
         parent = Path(STABLE_ROOT).parent
         self._has_real_mount_point = parent not in self._overlaid or parent in problems
         self.unstable_reason = problems.get(Path("/")) or problems.pop(Path(STABLE_ROOT), "")
@@ -80,22 +83,25 @@ class FileSystemView:
             if self.unstable_reason
             else {str(self.run_dir): STABLE_RUN_DIR, str(workspace): STABLE_ROOT}
         )
+
         self._failed_overlays = [path for path in problems if path.is_absolute()]
         self._protected: list[str] = []
-        self.limitation = ""
+        self.limitation = self._describe_limitation(required, problems)
         self.has_compiled = False
+
+    def _describe_limitation(self, required: list[Path], problems: dict[Path, str]) -> str:
+        """Return which writes will outlast the run and why, or "" if all are isolated."""
         for needed in required:
-            reasons = [text for path, text in problems.items() if needed.is_relative_to(path)]
-            if reasons or not any(map(needed.is_relative_to, self._overlaid)):
-                message = (
-                    f"files written outside {{data}}, such as in {needed}, remain after the run"
-                )
-                cause = [*reasons, "another file system is mounted below that directory"][0]
-                self.limitation = f"{message}: {cause}"
-                break
-        else:
-            if reason := problems.get(Path(OTHER_MOUNTS)):
-                self.limitation = f"files written to other mounts remain after the run: {reason}"
+            message = f"files written outside {{data}}, such as in {needed}, remain after the run"
+            for path, problem in problems.items():
+                if needed.is_relative_to(path):
+                    return f"{message}: {problem}"
+            if not any(map(needed.is_relative_to, self._overlaid)):
+                return f"{message}: another file system is mounted below that directory"
+
+        if reason := problems.get(Path(OTHER_MOUNTS)):
+            return f"files written to other mounts remain after the run: {reason}"
+        return ""
 
     def protect(self, directory: str) -> bool:
         """Return whether writes to `directory` go to an overlay, and keep bytecode out of it."""
@@ -164,11 +170,13 @@ class FileSystemView:
         names = []
         for path, file in self._changed_files():
             is_compiled = path.parent.name == "__pycache__" and ".pyc" in path.suffixes
-            names += [] if is_compiled else [str(path)]
-            is_installed = "-packages/" in str(path)
-            self.has_compiled |= is_compiled and is_installed
-            if is_compiled and not is_installed and any(map(path.is_relative_to, self._protected)):
+            if not is_compiled:
+                names.append(str(path))
+            elif "-packages/" in str(path):  # It belongs to an installed package.
+                self.has_compiled = True
+            elif any(map(path.is_relative_to, self._protected)):
                 continue
+
             target = path if is_compiled else destination / path.relative_to("/")
             with suppress(OSError):
                 if file.is_file() and not file.is_symlink():
@@ -195,11 +203,11 @@ def _directories_to_overlay() -> list[Path]:
     mount_parents = {directory for path, _ in list_mounts() for directory in Path(path).parents}
     common = [".", os.path.expanduser("~"), tempfile.gettempdir(), "/var/tmp", "/dev/shm"]
     top_level = [f"/{name}" for name in os.listdir("/") if name not in KERNEL_DIRECTORIES]
-    mounts = map(Path, writable_mounts())
+    candidates = {Path(path).resolve() for path in (*common, *top_level)}
+    candidates.update(map(Path, writable_mounts()))
+
     overlaid: list[Path] = []
-    for directory in sorted(
-        {Path(path).resolve() for path in (*common, *top_level)}.union(mounts) - mount_parents
-    ):
+    for directory in sorted(candidates - mount_parents):
         if os.path.isdir(directory) and os.access(directory, os.W_OK):
             if directory == Path.cwd() or not any(map(directory.is_relative_to, overlaid)):
                 overlaid.append(directory)

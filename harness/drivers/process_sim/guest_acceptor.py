@@ -73,7 +73,8 @@ class GuestAcceptor:
     def _accept(self, *, wait: bool) -> bool:
         """Accept one connection from a new process, and return whether there was one."""
         if accepted := self._workspace.accept(wait=wait):
-            self._arrivals.setdefault(accepted[0], []).append(accepted[1])
+            sim_pid, connection = accepted
+            self._arrivals.setdefault(sim_pid, []).append(connection)
         return accepted is not None
 
     def _try_to_admit(self, process: GuestProcess) -> bool:
@@ -95,14 +96,16 @@ class GuestAcceptor:
             arrivals or process.has_exited or process.is_connected or simulator.jobs_of(process)
         ):
             return False
+
         pids = list(map(peer_pid, arrivals))
         if pids != [process.launcher_pid] or procfs_waits.has_children(process.launcher_pid):
             self._wait_for_script(process)
         # In the order of their start, except that the launcher, which has called exec, is last.
         connections = sorted(
             self._arrivals.pop(process.sim_pid, []),
-            key=lambda item: (peer_pid(item) == process.launcher_pid, peer_pid(item)),
+            key=lambda arrival: (peer_pid(arrival) == process.launcher_pid, peer_pid(arrival)),
         )
+
         has_exited = process.has_exited
         is_vacant = not (has_exited or process.is_connected)
         foreground = connections.pop() if connections and is_vacant else None
@@ -113,6 +116,7 @@ class GuestAcceptor:
             self._attach(job, connection)
         if foreground:
             self._attach(process, foreground)
+
         jobs = simulator.jobs_of(process)
         if has_exited:
             simulator.remove(process)
@@ -185,6 +189,7 @@ class GuestAcceptor:
             "tracks_steps": host.tracks_steps,
             "is_held": simulator.scheduler.delays_actors,
         }
+
         process.needs_settings = False
         early_events = process.deferred_events
         process.deferred_events = []

@@ -101,14 +101,15 @@ class GuestRequests:
                 node=process.name,
                 program=program,
             )
+
         location = process.sigsys_location()
         imported = self._native_libraries.get(process.name, {})
         suspects = [name for name in imported if f"/{name}/" in location] or list(imported)
         alternatives = " or ".join(filter(None, map(imported.get, suspects)))
         libraries = f" of {' or '.join(suspects)}" if suspects else ""
+        place = f" in {location}" if location else ""
         raise InfrastructureError(
-            f"{process.name} used a socket in C code{libraries}"
-            f"{f' in {location}' if location else ''}, which cannot be simulated. "
+            f"{process.name} used a socket in C code{libraries}{place}, which cannot be simulated. "
             f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)",
             code=ErrorCode.SIMULATION_UNSUPPORTED,
             node=process.name,

@@ -268,7 +268,10 @@ class GuestProcess:
         """
         stack = Path(self._log_path).read_text(errors="replace").rpartition("Stack (most recent")[2]
         match = re.search(r'File "(.+)", line (\d+) in (.+)', stack)
-        return f"{match[3]} ({match[1]}:{match[2]})" if match else ""
+        if not match:
+            return ""
+        file, line, function = match.groups()
+        return f"{function} ({file}:{line})"
 
     def attach(self, connection: socket.socket) -> None:
         """Take over the socket of a Python interpreter that has connected as this process."""
@@ -306,12 +309,15 @@ class GuestProcess:
                 blocking, or waits for a lock that no running process can release.
         """
         buffer = self._recv_buffer
+        # A frame starts with its length in four bytes.
         while len(buffer) < 4 or len(buffer) < (size := 4 + int.from_bytes(buffer[:4], "little")):
             if not (chunk := self._read_chunk()):
                 raise EOFError
             buffer += chunk
         frame: tuple[str, Nanos | None, list[GuestMessage]] = marshal.loads(buffer[4:size])
         del buffer[:size]
+
+        # A process that keeps making requests without ever blocking has stalled too.
         if frame[0] != "ask" or self.is_debugged:
             self._first_request_at = None
         elif self._first_request_at is None:

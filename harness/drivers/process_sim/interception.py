@@ -41,6 +41,7 @@ class InterceptedEndpoints:
             event = ("data", receiver_id, data) if data else ("over", receiver_id, False)
             self._tcp.send_to(sender.peer, event)
             return
+
         self._absorbed[sender] += len(data)
         self.interceptor.feed(data, is_from_client=sender.is_client)
         # The sender must not wait for the receiver to read bytes that may never be forwarded.

@@ -348,6 +348,8 @@ class NativeServer(GuestProcess):
             self._mark_running()
         elif kind == "doom sends":
             self._responses_until_kill = args[0]
+
+        # The other events start with the ID of a connection's endpoint.
         connection = self._connections.get(args[0]) if args else None
         if connection is None:
             return
@@ -402,9 +404,9 @@ class NativeServer(GuestProcess):
             has_more = False
             writable = sorted(
                 [
-                    item
-                    for item in self._connections.items()
-                    if item[1].send_buffer or item[1].eof_pending
+                    (endpoint_id, connection)
+                    for endpoint_id, connection in self._connections.items()
+                    if connection.send_buffer or connection.eof_pending
                 ]
             )
             for endpoint_id, connection in writable:
@@ -414,6 +416,7 @@ class NativeServer(GuestProcess):
                 self._run_until_idle()
             if not writable:
                 self._run_until_idle()
+
             for endpoint_id in sorted(key.data for key, _ in self._selector.select(0)):
                 connection = self._connections[endpoint_id]
                 data, is_closed = connection.read_available()
@@ -472,11 +475,9 @@ class NativeServer(GuestProcess):
             return
         self._wait_for_quiescence()
         while runnable := [wakeup for wakeup in self._wakeups if wakeup.at == IMMEDIATELY]:
-            index = (
-                self.scheduler.choose_jitter(f"next {self.name}", len(runnable))
-                if runnable[1:]
-                else 0
-            )
+            index = 0
+            if len(runnable) > 1:
+                index = self.scheduler.choose_jitter(f"next {self.name}", len(runnable))
             self._wake(runnable[index % len(runnable)])
             self._wait_for_quiescence()
         self._page.header.is_free = 1
@@ -538,7 +539,8 @@ class NativeServer(GuestProcess):
         if (control := self._clock_control) is None:
             return 0
         offset, delta, period = control[:3]
-        total_offset = offset + (delta if period > 0 and now // period % 2 else 0)
+        is_strobed = period > 0 and (now // period) % 2 == 1  # During every second period.
+        total_offset = offset + delta if is_strobed else offset
         control[faketime.READ_COUNT_SLOT] = self._page.header.clock_reads
         control[faketime.LAST_OFFSET_SLOT] = total_offset
         return total_offset

@@ -166,7 +166,9 @@ class SocketNetwork(LinkFaults):
             if (kind, port) in source.ports:
                 return source
             return self.loopback_routes.get(port) or self._ephemeral_routes.get(port, source)
-        return next((h for h in self._simulator.hosts.values() if h.address == address), None)
+        return next(
+            (host for host in self._simulator.hosts.values() if host.address == address), None
+        )
 
     # Request-level faults
 
@@ -200,7 +202,7 @@ class SocketNetwork(LinkFaults):
 
     def _send_copy(self, original: TcpEndpoint, copy: RequestCopy) -> Callable[[], None]:
         """Implement `RepetitionPort.send_copy` with a connection that no process holds."""
-        self._last_copy_id -= 2
+        self._last_copy_id -= 2  # The IDs of a connection's two ends differ in the lowest bit.
         local = original.address[0], self._allocate_host_port(original.host)
         client = TcpEndpoint(self._last_copy_id, original.host, local)
         server = TcpEndpoint(client.endpoint_id ^ 1, original.peer.host, original.peer.address)
@@ -334,9 +336,11 @@ class SocketNetwork(LinkFaults):
         target_host = host or VirtualHost(address, address)
         if host is None:
             target_host.is_up = False
+
         client = TcpEndpoint(endpoint_id, process.host, tuple(local))
         server = TcpEndpoint(endpoint_id ^ 1, target_host, (address, port))
         self._open_connection(client, server, process.sim_pid)
+
         is_exempt = target_host is process.host or (process.host.name == CLIENTS and not is_alias)
         if self.steps is not None and not is_exempt:
             self._intercept(client, self.steps)
@@ -364,6 +368,7 @@ class SocketNetwork(LinkFaults):
         """
         if not endpoint.holders:
             return
+
         source = endpoint.host
         target = endpoint.peer.host
         port = endpoint.peer.address[1]
@@ -379,10 +384,12 @@ class SocketNetwork(LinkFaults):
             when = self._simulator.now + delay
             self._simulator.call_at(when, self._retry_syn, endpoint, elapsed + delay)
             return
+
         steps = self.steps if endpoint in self._intercepted else None
         if bound is None or bound.backlog is None or (steps and steps.is_refusing(target.name)):
             self.tcp.send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ECONNREFUSED))
             return
+
         if target is not source:
             self.connected_hosts.add(source.name)
         endpoint.peer.awaits_accept = True
@@ -486,9 +493,11 @@ class SocketNetwork(LinkFaults):
         for (kind, port), bound in ports:
             for _ in range(bound.holders.count(process.sim_pid)):
                 self._release_port(process, kind, port)
-        for endpoint in [
+
+        held = [
             endpoint for endpoint in self._endpoints.values() if process.sim_pid in endpoint.holders
-        ]:
+        ]
+        for endpoint in held:
             self._close(process, endpoint.endpoint_id)
 
     # Datagrams
@@ -497,11 +506,12 @@ class SocketNetwork(LinkFaults):
         """Send a UDP datagram from the local `port` to `target`, an `(IP, port)` pair."""
         address, target_port = target
         sender = process.host
-        hosts = list(self._simulator.hosts.values())
-        if address != "<broadcast>" and not address.endswith(".255"):
-            hosts = [
-                host for host in [self._resolve_host(sender, DATAGRAM, *target)] if host is not None
-            ]
+        if address == "<broadcast>" or address.endswith(".255"):
+            hosts = list(self._simulator.hosts.values())
+        else:
+            receiver = self._resolve_host(sender, DATAGRAM, address, target_port)
+            hosts = [] if receiver is None else [receiver]
+
         source = (LOOPBACK if address == LOOPBACK else sender.address), port
         for host in hosts:
             is_reply = target_port in EPHEMERAL_PORTS
@@ -509,6 +519,7 @@ class SocketNetwork(LinkFaults):
                 self.steps.traffic.add_datagram((sender.name, host.name), target_port, data)
             if self.is_unreachable(sender, host):
                 continue
+
             when = self._simulator.now + self._base_delay(sender, host, (sender, host))
             faults = self.rules_between(sender, host).shaping_faults
             when, copies, may_reorder = apply_link_faults(
@@ -528,12 +539,17 @@ class SocketNetwork(LinkFaults):
         """Deliver a UDP datagram that has reached `host`, or report its port as unreachable."""
         if self.is_unreachable(source, host):
             return
-        bound = host.ports.get((DATAGRAM, event[1]))
+
+        _, target_port, source_address, _ = event
+        bound = host.ports.get((DATAGRAM, target_port))
         if bound is None:  # Report "port unreachable" to the sender.
-            host = source
-            event = ("unheard", event[2][1], event[1])
-            bound = host.ports.get((DATAGRAM, event[1]))
-        for sim_pid in sorted(set(bound.holders if bound else ())):
+            source_port = source_address[1]
+            event = ("unheard", source_port, target_port)
+            bound = source.ports.get((DATAGRAM, source_port))
+        if bound is None:
+            return
+
+        for sim_pid in sorted(set(bound.holders)):
             if process := self._simulator.processes.get(sim_pid):
                 self._simulator.deliver(process, [event])
 

@@ -63,7 +63,7 @@ def list_mounts() -> list[tuple[str, str]]:
     """Return the path and the options of each mount."""
     with open("/proc/self/mounts", "rb") as table:
         rows = [os.fsdecode(line).split(" ") for line in table]
-    return [(_unescape_path(row[1]), row[3]) for row in rows]
+    return [(_unescape_path(path), options) for _, path, _, options, *_ in rows]
 
 
 def _unescape_path(field: str) -> str:
@@ -113,6 +113,7 @@ def _mount_overlays(
     fd_paths = {
         path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (store, *kept, *covered)
     }
+
     for i, directory in enumerate(covered):
         upper = f"{fd_paths[store]}/{i}"
         work = f"{fd_paths[store]}/{i}.work"
@@ -127,9 +128,11 @@ def _mount_overlays(
             _report(directory, f"cannot mount an overlay: {error.strerror}")
         else:
             overlaid.append(directory)
+
     for directory in needed:
         if not any(os.path.commonpath([directory, other]) == other for other in overlaid):
             _bind(directory, directory)
+
     try:
         # The lock is held until this process exits.
         acquire_mount_point(STABLE_ROOT, is_private=os.path.dirname(STABLE_ROOT) in overlaid)
@@ -139,6 +142,7 @@ def _mount_overlays(
         _report(STABLE_ROOT, f"cannot mount {STABLE_ROOT}: {error.strerror}")
     for directory in kept:
         _bind(fd_paths[directory], directory)
+
     attributes = (ctypes.c_uint64 * 4)(MOUNT_ATTR_RDONLY)
     size = ctypes.c_size_t(ctypes.sizeof(attributes))
     for path, fd in real_mounts.items():

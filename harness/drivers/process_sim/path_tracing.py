@@ -140,14 +140,16 @@ class _PathTracer:
         _, fds, _, _ = socket.recv_fds(channel, 1, 1)
         if not fds:
             return None
+
+        filter_fd = fds[0]
         poller = select.poll()
-        poller.register(fds[0], select.POLLIN)
+        poller.register(filter_fd, select.POLLIN)
         poller.register(channel, select.POLLIN)
         try:
-            while poller.poll() == [(fds[0], select.POLLIN)]:
-                self._answer(fds[0])
+            while poller.poll() == [(filter_fd, select.POLLIN)]:
+                self._answer(filter_fd)
         finally:
-            os.close(fds[0])
+            os.close(filter_fd)
         return list(self._states.values()) if self._is_complete else None
 
     def _answer(self, notify_fd: int) -> None:

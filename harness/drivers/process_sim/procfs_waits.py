@@ -45,10 +45,15 @@ def find_blocked_thread(pid: int) -> BlockedThread | None:
         for thread_id in sorted(map(int, os.listdir(f"/proc/{pid}/task"))):
             number, *args = Path(f"/proc/{pid}/task/{thread_id}/syscall").read_text().split()
             waits_for = waits.get(int(number)) if number.isdigit() else None
-            if waits_for is None or (waits_for == SHARED_FUTEX and int(args[3], 16)):
+            if waits_for is None:
                 return None
-            if waits_for == SHARED_FUTEX and int(args[1], 16) & FUTEX_PRIVATE_FLAG:
-                waits_for = PRIVATE_FUTEX
+            if waits_for == SHARED_FUTEX:
+                operation = int(args[1], 16)
+                timeout_pointer = int(args[3], 16)
+                if timeout_pointer:
+                    return None
+                if operation & FUTEX_PRIVATE_FLAG:
+                    waits_for = PRIVATE_FUTEX
             blocked.append(BlockedThread(thread_id, waits_for))
     except OSError:
         return None
@@ -89,7 +94,8 @@ def _read_idle_switch_counts(session_id: int) -> dict[int, list[str]] | None:
                 is_sleeping = "nanosleep" in Path(f"/proc/{pid}/wchan").read_text()
             except (FileNotFoundError, ProcessLookupError):  # Its exit may have woken its parent.
                 return None
-            if is_sleeping or status.partition("\nState:")[2].split()[0] in "RD":
+            state = status.partition("\nState:")[2].split()[0]
+            if is_sleeping or state in "RD":  # Running, or waiting for the disk.
                 return None
             counts[pid] = [line for line in status.splitlines() if "ctxt_switches" in line]
     return counts

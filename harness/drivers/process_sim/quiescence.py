@@ -112,6 +112,7 @@ class QuiescenceDetector:
             # A thread that has been woken, but has not run yet, has an unchanged count.
             if awake := next(filter(_ServerThread.is_awake, others), None):
                 return awake
+
             before = counts
             counts = self._read_switch_counts()
             if counts == before:
@@ -134,6 +135,7 @@ class QuiescenceDetector:
         # A thread that was preempted just before sleeping also has the state S.
         if fields[STATE_FIELD] not in b"SZ" or thread.is_awake():
             return False
+
         if int(fields[THREAD_COUNT_FIELD]) != self._thread_counts.get(thread.pid):
             self._track_threads(thread.pid, map(int, os.listdir(f"/proc/{thread.pid}/task")))
         for child in os.pread(thread.children_fd, READ_SIZE, 0).split():

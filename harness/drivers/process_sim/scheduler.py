@@ -139,16 +139,22 @@ class SeededScheduler:
         if not self._change_points:
             self._change_points = [self._choose_change_point(level) for level in range(MAX_DEPTH)]
         self._steps += 1
-        levels = [n for n, point in enumerate(self._change_points) if n and point == self._steps]
-        if (
-            actor not in self._actor_delays
-            and len(self._actor_delays) + 1 == self._change_points[0]
-        ):
+
+        # The change point of level 0 counts actors, and those of the other levels count steps.
+        levels = [
+            level
+            for level, point in enumerate(self._change_points)
+            if level > 0 and point == self._steps
+        ]
+        is_new_actor = actor not in self._actor_delays
+        if is_new_actor and len(self._actor_delays) + 1 == self._change_points[0]:
             levels.append(0)
+
         delay = max(
             [self._actor_delays.get(actor, 0), *(DELAY_BY_LEVEL[level] for level in levels)]
         )
         self._actor_delays[actor] = delay
+
         if levels and self._replayed and len(self._delay_messages) < MAX_REPORTED_DELAYS:
             at = format_duration(self._now() - self._origin)
             self._delay_messages.append(

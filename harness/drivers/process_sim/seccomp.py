@@ -82,9 +82,9 @@ def _install_filter() -> None:
         return
     audit_arch, sys_seccomp, sys_socket = _SYSCALLS_BY_MACHINE[platform.machine()]
     instructions = [  # BPF: (opcode, operand, jump if true, jump if false).
-        (_LOAD, 4, 0, 0),
+        (_LOAD, 4, 0, 0),  # the architecture
         (_JUMP_IF_EQUAL, audit_arch, 0, 8),
-        (_LOAD, 0, 0, 0),
+        (_LOAD, 0, 0, 0),  # the system call's number
         (_JUMP_IF_EQUAL, sys_socket, 0, 6),
         (_LOAD, 16, 0, 0),  # the family
         (_JUMP_IF_EQUAL, socket.AF_INET, 5, 0),
@@ -96,6 +96,7 @@ def _install_filter() -> None:
         (_RETURN, _TRAP, 0, 0),
         (_RETURN, _DENY, 0, 0),
     ]
+
     code = b"".join(
         struct.pack("HBBI", opcode, jt, jf, value) for opcode, value, jt, jf in instructions
     )

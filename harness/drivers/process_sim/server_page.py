@@ -23,6 +23,10 @@ SLOT = struct.Struct("4q")  # A slot is pid, wake_at, alarm_at and wants_turn.
 SLOT_COUNT = 1000
 SYS_FUTEX = {"x86_64": 202, "aarch64": 98}.get(platform.machine())
 FUTEX_WAIT = 0
+# The offsets of fields within a slot.
+WAKE_AT_OFFSET = 8
+ALARM_AT_OFFSET = 16
+WANTS_TURN_OFFSET = 24
 
 
 class PageHeader(ctypes.Structure):
@@ -79,16 +83,20 @@ class ServerPage:
         for pid, wake_at, alarm_at, wants_turn in SLOT.iter_unpack(slots):
             if pid in live_pids:
                 if wants_turn:
-                    requests.append((IMMEDIATELY, pid, WAKE_SIGNAL, offset + 24))
+                    requests.append((IMMEDIATELY, pid, WAKE_SIGNAL, offset + WANTS_TURN_OFFSET))
                 if wake_at:
-                    requests.append((wake_at, pid, WAKE_SIGNAL, offset + 8))
+                    requests.append((wake_at, pid, WAKE_SIGNAL, offset + WAKE_AT_OFFSET))
                 if alarm_at:
-                    requests.append((alarm_at, pid, signal.SIGALRM, offset + 16))
+                    requests.append((alarm_at, pid, signal.SIGALRM, offset + ALARM_AT_OFFSET))
             elif pid:
                 SLOT.pack_into(self._memory, offset, 0, 0, 0, 0)
             offset += SLOT.size
+        if not requests:
+            return []
+
         requests.sort()
-        return [Wakeup(*request) for request in requests if request[0] == requests[0][0]]
+        earliest = requests[0][0]
+        return [Wakeup(*request) for request in requests if request[0] == earliest]
 
     def clear(self, wakeup: Wakeup) -> None:
         """Remove a request from the page."""

@@ -231,6 +231,7 @@ class ProcessSimulator:
                 code=ErrorCode.SIMULATION_UNSUPPORTED,
                 node=name or host,
             )
+
         process = self._create_process(self.hosts[host], 0, name or host, process_class)
         temp_dir = str(self.home_directory(host))
         os.makedirs(temp_dir, exist_ok=True)
@@ -241,6 +242,7 @@ class ProcessSimulator:
             SIMULATOR_ENV_VAR: address,
             MARK_VARIABLE: self._reaper.mark,
         }
+
         try:
             process.launch(command, environment, cwd, log_path, self.shim_path)
         except OSError as error:
@@ -333,6 +335,7 @@ class ProcessSimulator:
                 self.now + LOCAL_LATENCY, self.deliver, parent, [("child", process.sim_pid)]
             )
         self.on_process_exit(process)
+
         code = process.exit_code
         if code == 128 - seccomp.SIGSYS_EXIT_CODE and not process.is_launcher_the_guest:
             code = seccomp.SIGSYS_EXIT_CODE  # A shell reports the signal that killed its command.
@@ -381,6 +384,7 @@ class ProcessSimulator:
         if process.host.is_paused or process.needs_settings:
             process.deferred_events += events
             return
+
         self.turns += 1
         if not (events and isinstance(events[0], dict)):  # Settings contain temporary paths.
             traced = self.network.mask_ciphertext(events)

@@ -226,6 +226,7 @@ class TcpTransport:
             due.append(receiver.in_flight.popleft())
         if receiver.in_flight:
             self._simulator.call_at(receiver.in_flight[0].arrival, self._on_arrival, receiver)
+
         accepted: list[GuestMessage] = []
         resets: list[GuestMessage] = []
         for _, event, is_lost in due:
@@ -236,6 +237,7 @@ class TcpTransport:
                 receiver.received.append(event)
             elif not (is_lost or self._is_cut_off(receiver)):
                 resets.append(event)
+
         if accepted:
             self._receive(receiver, accepted)
         if resets and receiver.is_established:
@@ -252,7 +254,8 @@ class TcpTransport:
         if not (is_lost or is_stalled or (state and state.undelivered)):
             return False
         state = self._await_acknowledgment(sender)
-        state.has_gap |= is_lost and not is_stalled
+        if is_lost and not is_stalled:
+            state.has_gap = True
         state.undelivered.append(event)
         return True
 
@@ -268,6 +271,7 @@ class TcpTransport:
             if size or (sender.is_established and not sender.in_flight):
                 self._transmit(sender, make_reset(sender))
             return
+
         receiver.unread_bytes += size
         receiver.received += events
         if events:

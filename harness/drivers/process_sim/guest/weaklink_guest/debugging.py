@@ -109,14 +109,11 @@ class GuestDebugger(pdb.Pdb):
         the frames of `weaklink_guest`.
         """
         if self._selected_frames:
-            return [
-                (entry, entry.f_lineno) for entry in self._selected_frames
-            ], stacks.innermost_program_frame(self._selected_frames)
-        stack = [
-            entry
-            for entry in super().get_stack(frame, traceback)[0]
-            if not stacks.is_guest_frame(entry[0])
-        ]
+            selected = [(entry, entry.f_lineno) for entry in self._selected_frames]
+            return selected, stacks.innermost_program_frame(self._selected_frames)
+
+        full_stack, _ = super().get_stack(frame, traceback)
+        stack = [(entry, line) for entry, line in full_stack if not stacks.is_guest_frame(entry)]
         return stack, len(stack) - 1
 
     def set_trace(self, frame: "FrameType | None" = None) -> None:

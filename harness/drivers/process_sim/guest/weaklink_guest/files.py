@@ -72,16 +72,17 @@ def enter_namespaces(workspace: str) -> None:
 def poll_fd(fd: int, timeout_ms: int = 0) -> int:
     """Return the poll events of a descriptor, waiting up to `timeout_ms` of real time."""
     socket = sockets.by_fd.get(fd)
-    if socket is None:
-        if fd not in _pollers:
-            _pollers[fd] = _Poll()
-            _pollers[fd].register(fd, IN | OUT)
-        events = _pollers[fd].poll(timeout_ms)
-        bits = events[0][1] if events else 0
-        if fd in real_child_fds and not bits & (IN | HUP) and fd not in _silent_fds:
-            _awaited_fds.add(fd)
-        return bits
-    return socket.poll_events()
+    if socket is not None:
+        return socket.poll_events()
+
+    if fd not in _pollers:
+        _pollers[fd] = _Poll()
+        _pollers[fd].register(fd, IN | OUT)
+    events = _pollers[fd].poll(timeout_ms)
+    bits = events[0][1] if events else 0
+    if fd in real_child_fds and not bits & (IN | HUP) and fd not in _silent_fds:
+        _awaited_fds.add(fd)  # See `await_real_children`.
+    return bits
 
 
 def await_real_children() -> bool:
@@ -120,12 +121,13 @@ def _is_any_child_busy(include_sleeping: bool) -> bool:
     With `include_sleeping`, a process in a timed sleep also counts. Simulated processes are blocked
     during this call, so they never count.
     """
-    own_ids = os.readlink("/proc/self"), str(_getsid(0))
+    own_pid = os.readlink("/proc/self")
+    own_session_id = str(_getsid(0))
     for pid in filter(str.isdigit, _listdir("/proc")):
         try:
             with _real_open(f"/proc/{pid}/stat") as file:
                 state, _, _, session_id, *_ = file.read().rpartition(")")[2].split()
-            if session_id != own_ids[1] or pid == own_ids[0]:
+            if session_id != own_session_id or pid == own_pid:
                 continue
             with _real_open(f"/proc/{pid}/wchan") as file:
                 if state in "RD" or (include_sleeping and "nanosleep" in file.read()):
@@ -352,11 +354,12 @@ def open_file(
 ) -> "IO[Any] | io.IOBase":
     """Replace `open`, with support for simulated sockets, pipes and PIDs."""
     if isinstance(file, str) and file.startswith(f"/proc/{channel.sim_pid}/"):  # psutil does this.
-        file = "/proc/self/" + file.split("/", 3)[3]
+        file = "/proc/self/" + file.removeprefix(f"/proc/{channel.sim_pid}/")
     if isinstance(file, str) and file == "/proc/net/dev":
         return io.BytesIO(NET_DEVICES.encode()) if "b" in mode else io.StringIO(NET_DEVICES)
     if not isinstance(file, int) or not (file in sockets.by_fd or _is_pipe(file)):
         return _real_open(file, mode, buffering, encoding, errors, newline, closefd, opener)
+
     raw = _PipeIO(file, mode, closefd)
     if buffering == 0:
         return raw
@@ -375,11 +378,12 @@ def wrap_std_streams() -> None:
         pipe_fds.add(fd)
         encoding = original.encoding
         errors = original.errors
-        if fd and original.write_through:  # PYTHONUNBUFFERED or -u.
+        if mode == "w" and original.write_through:  # PYTHONUNBUFFERED or -u.
             raw: Any = _PipeIO(fd, mode, False)
             file: object = io.TextIOWrapper(raw, encoding, errors, write_through=True)
         else:
-            file = open_file(fd, mode, 1 if fd == 2 else -1, encoding, errors, None, False)
+            buffering = 1 if name == "stderr" else -1  # By line, or the default.
+            file = open_file(fd, mode, buffering, encoding, errors, closefd=False)
         setattr(sys, name, file)
         setattr(sys, f"__{name}__", file)
 

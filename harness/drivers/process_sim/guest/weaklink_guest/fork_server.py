@@ -128,12 +128,12 @@ class ImportMonitor:
         These neither used process-specific state when imported, nor depend on a module that did.
         """
         excluded = set(self.process_specific)
-        while (
-            dependents := {
-                name for name, dependencies in self.dependencies.items() if dependencies & excluded
+        while True:
+            dependents = {
+                name for name, imported in self.dependencies.items() if imported & excluded
             }
-            - excluded
-        ):
+            if dependents <= excluded:
+                break
             excluded |= dependents
         return [name for name in self.dependencies if name not in excluded and name in sys.modules]
 
@@ -221,7 +221,7 @@ class ImportMonitor:
                 full_name = getattr(module, "__name__", name) if fromlist else name
                 self.dependencies[self._import_stack[-1]] |= {
                     full_name,
-                    *(f"{full_name}.{n}" for n in fromlist or ()),
+                    *(f"{full_name}.{member}" for member in fromlist or ()),
                 }
             return module
 
@@ -244,7 +244,8 @@ class ImportMonitor:
             self._attribute_side_effects()
             if self._import_stack:
                 self.dependencies[self._import_stack[-1]].add(spec.name)
-            self.dependencies.setdefault(spec.name, {spec.name.rpartition(".")[0]} - {""})
+            package = spec.name.rpartition(".")[0]
+            self.dependencies.setdefault(spec.name, {package} if package else set())
             self._import_stack.append(spec.name)
             try:
                 return real_load(spec)
@@ -326,11 +327,13 @@ def _import_before_main(name: str) -> None:
 
 def _run_late_imports() -> None:
     """Import the LATE_IMPORTS of the loaded modules, as far as the installed versions have them."""
-    for name in [name for key in LATE_IMPORTS if key in sys.modules for name in LATE_IMPORTS[key]]:
-        try:
-            __import__(name)
-        except ImportError:
-            continue
+    loaded = [module for module in LATE_IMPORTS if module in sys.modules]
+    for module in loaded:
+        for name in LATE_IMPORTS[module]:
+            try:
+                __import__(name)
+            except ImportError:
+                continue
 
 
 def _preload_modules(
@@ -393,14 +396,17 @@ def _set_up_child(
     `target` is the module, code or script to run.
     """
     files.enter_namespaces(os.path.dirname(environment[channel.SIMULATOR_ENV_VAR]))
-    for fd, (path, flags) in enumerate([(os.devnull, os.O_RDWR), *[(log, APPEND_FLAGS)] * 2]):
+    standard_streams = [(os.devnull, os.O_RDWR), (log, APPEND_FLAGS), (log, APPEND_FLAGS)]
+    for fd, (path, flags) in enumerate(standard_streams):
         new_fd = os.open(path, flags)
         channel._dup2(new_fd, fd)
         channel._close(new_fd)
+
     os.chdir(cwd)
     for name in os.environ.keys() - {"LC_CTYPE"}:  # Python sets it if there is no locale.
         del os.environ[name]
     os.environ.update(environment)
+
     sys.argv[:] = argv
     sys.argv = list(argv)
     python_path = map(os.path.abspath, environment["PYTHONPATH"].split(os.pathsep))
@@ -410,6 +416,7 @@ def _set_up_child(
         sys.path.insert(
             0, path_by_mode[mode] if mode else os.path.dirname(os.path.realpath(target))
         )
+
     weaklink_guest.join_simulation()
     for name in POST_FORK_FIXES.keys() & sys.modules.keys():
         POST_FORK_FIXES[name](sys.modules[name])

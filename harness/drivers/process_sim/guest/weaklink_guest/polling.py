@@ -1,5 +1,6 @@
 """Simulated select, poll and epoll."""
 
+import errno
 import os
 import select as real
 
@@ -73,7 +74,9 @@ class Poll:
                 self._ready_events, clock.deadline_after(timeout / self.timeout_units_per_s)
             )
         events = self._ready_events()
-        return self._ready_events() if not events and threads.record_spin() else events
+        if not events and threads.record_spin():  # Time has advanced, so poll again.
+            return self._ready_events()
+        return events
 
 
 class Epoll(Poll):
@@ -179,7 +182,7 @@ def select(
 ) -> "tuple[list[Any], list[Any], list[Any]]":
     """Replace `select.select`. Exceptional conditions are never reported."""
     if not all(_is_open(_to_fd(file)) for file in (*readers, *writers)):
-        raise OSError(9, "Bad file descriptor")
+        raise OSError(errno.EBADF, "Bad file descriptor")
 
     def ready() -> "tuple[list[Any], list[Any]]":
         return (

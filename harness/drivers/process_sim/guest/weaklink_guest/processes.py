@@ -62,6 +62,16 @@ _zombies: list[int] = []
 _forking: "dict[threads.GuestThread, int | None]" = {}
 parent_pid = 0
 
+# The positions of some arguments of `_posixsubprocess.fork_exec`.
+ARG_ARGV = 0
+ARG_EXECUTABLES = 1
+ARG_PASS_FDS = 3
+ARG_ENV = 5
+ARG_STDIN_WRITE = 7
+ARG_STDOUT_READ = 8
+ARG_STDERR_READ = 10
+ARG_ERRPIPE_READ = 12
+
 
 def initialize() -> None:
     """Prepare a newly started simulated process, before the user's program runs in it.
@@ -159,13 +169,21 @@ def _runs_python(argv: list[bytes], paths: list[bytes], depth: int = 2) -> bool:
     path = next((path for path in paths if os.path.isfile(path)), b"")
     if os.path.basename(path).startswith(b"python"):
         return True
+
     lines = argv[1:] if os.path.basename(path) in LAUNCHERS else _script_commands(path)
     tokens = dict.fromkeys(b" ".join(lines).translate(SHELL_SEPARATORS).split())
     if any(os.path.basename(token).startswith(b"python") for token in tokens):
         return True
-    directories = [b"", *map(os.fsencode, os.get_exec_path())] if depth else []
-    candidates = ([os.path.join(directory, token) for directory in directories] for token in tokens)
-    return any(_runs_python([], paths, depth - 1) for paths in candidates if paths)
+    if not depth:
+        return False
+
+    # Any word may be the name of another script.
+    directories = [b"", *map(os.fsencode, os.get_exec_path())]
+    for token in tokens:
+        candidates = [os.path.join(directory, token) for directory in directories]
+        if _runs_python([], candidates, depth - 1):
+            return True
+    return False
 
 
 def _script_commands(path: bytes) -> list[bytes]:
@@ -176,7 +194,8 @@ def _script_commands(path: bytes) -> list[bytes]:
     except OSError:
         return []
     shebang = [first[2:]] if first.startswith(b"#!") else []
-    if not (path.endswith(b".sh") or (shebang and first.rstrip().endswith(b"sh"))):
+    is_shell_script = path.endswith(b".sh") or (shebang and first.rstrip().endswith(b"sh"))
+    if not is_shell_script:
         return shebang
     return shebang + [line for line in (first, *rest) if not line.strip().startswith(b"#")]
 
@@ -227,30 +246,37 @@ def _fork_exec_without_preemption(args: "list[Any]") -> int:
 def _simulated_fork_exec(*arguments: "Any") -> int:
     """Replace `_posixsubprocess.fork_exec`, so that Python children join the simulation."""
     args = list(arguments)
-    files.real_child_fds.add(args[12])  # subprocess waits on this pipe for the real exec.
-    argv = [os.fsencode(arg) for arg in args[0]]
-    if not _runs_python(argv, [os.fsencode(path) for path in args[1]]):
-        files.real_child_fds.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
-        if args[5] is not None:
-            args[5] = [*args[5], *(os.fsencode("=".join(item)) for item in _mark_env.items())]
+    files.real_child_fds.add(args[ARG_ERRPIPE_READ])  # subprocess waits on it for the real exec.
+    argv = [os.fsencode(arg) for arg in args[ARG_ARGV]]
+    env_list = args[ARG_ENV]
+
+    if not _runs_python(argv, [os.fsencode(path) for path in args[ARG_EXECUTABLES]]):
+        pipes = (args[ARG_STDIN_WRITE], args[ARG_STDOUT_READ], args[ARG_STDERR_READ])
+        files.real_child_fds.update(fd for fd in pipes if fd >= 0)
+        if env_list is not None:
+            marks = [os.fsencode(f"{name}={value}") for name, value in _mark_env.items()]
+            args[ARG_ENV] = [*env_list, *marks]
         real_pid = _fork_exec_without_preemption(args)
-        _register_real_child(real_pid, argv[0], args[7], args[8])
+        _register_real_child(real_pid, argv[0], args[ARG_STDIN_WRITE], args[ARG_STDOUT_READ])
         return real_pid
+
     _check_python_options(argv)
     sim_pid: int = channel.request("fork")
     files.has_shared_pipes = True
-    inherited = {fd: sockets.by_fd[fd] for fd in args[3] if fd in sockets.by_fd}
-    for item in inherited.values():
-        channel.outbox += [("hold port", sim_pid, *item.port_key())] if item.is_bound else []
-        channel.outbox += (
-            [("hold end", sim_pid, item.endpoint_id)] if item.endpoint_id is not None else []
-        )
-    env_list = args[5]
-    environment = (
-        dict(os.environb) if env_list is None else dict(item.split(b"=", 1) for item in env_list)
-    )
+    inherited = {fd: sockets.by_fd[fd] for fd in args[ARG_PASS_FDS] if fd in sockets.by_fd}
+    for state in inherited.values():
+        if state.is_bound:
+            channel.outbox.append(("hold port", sim_pid, *state.port_key()))
+        if state.endpoint_id is not None:
+            channel.outbox.append(("hold end", sim_pid, state.endpoint_id))
+
+    if env_list is None:
+        environment = dict(os.environb)
+    else:
+        environment = dict(entry.split(b"=", 1) for entry in env_list)
     environment = _add_simulator_env(environment, sim_pid, inherited)
-    args[5] = [name + b"=" + text for name, text in environment.items()]
+    args[ARG_ENV] = [name + b"=" + text for name, text in environment.items()]
+
     real_pid = _fork_exec_without_preemption(args)
     _real_pids[sim_pid] = real_pid
     channel.outbox.append(("started", sim_pid, real_pid))
@@ -298,6 +324,7 @@ def execve(
         _register_real_child(child, path)
         status = waitpid(child, 0)[1]
         _exit_process(os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status))
+
     _check_python_options(args)
     inherited = {}
     for fd in list(sockets.by_fd):
@@ -348,17 +375,18 @@ def waitpid(pid: int, options: int) -> tuple[int, int]:
     """Replace `os.waitpid`, for both simulated and real children."""
     if pid in _real_children:
         _await_real_child(pid, options)
-        result = _waitpid(pid, options)
-        if result[0]:
-            _on_real_child_exit(*result)
-        return result
+        exited_pid, status = _waitpid(pid, options)
+        if exited_pid:
+            _on_real_child_exit(exited_pid, status)
+        return exited_pid, status
+
     if not _real_pids or (pid > 0 and pid not in _real_pids):
-        raise ChildProcessError(10, "No child processes")
+        raise ChildProcessError(errno.ECHILD, "No child processes")
     if not (sim_pid := _await_zombie(pid, options)):
         return 0, 0
     _zombies.remove(sim_pid)
-    status = _waitpid(_real_pids.pop(sim_pid), 0)[1]
-    if os.WTERMSIG(status) == signal.SIGSYS:
+    _, status = _waitpid(_real_pids.pop(sim_pid), 0)
+    if os.WTERMSIG(status) == signal.SIGSYS:  # The seccomp filter has killed it.
         channel.outbox.append(("outside",))
     return sim_pid, status
 
@@ -375,13 +403,16 @@ def waitid(kind: int, pid: int, options: int) -> "os.waitid_result | None":
     is_any_child = kind in (os.P_ALL, os.P_PGID) and bool(_real_pids)
     if not is_any_child and (kind != os.P_PID or pid not in _real_pids):
         return _waitid(kind, pid, options)
+
     if not (sim_pid := _await_zombie(-1 if is_any_child else pid, options)):
         return None
     result = _waitid(os.P_PID, _real_pids[sim_pid], options & ~os.WNOHANG)
     if not options & os.WNOWAIT:
         _zombies.remove(sim_pid)
         del _real_pids[sim_pid]
-    return result and os.waitid_result((sim_pid, *result[1:]))
+    if result is None:
+        return None
+    return os.waitid_result((sim_pid, *result[1:]))  # Replace the real PID.
 
 
 def _on_child_exit(sim_pid: int) -> None:

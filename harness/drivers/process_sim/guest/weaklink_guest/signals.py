@@ -45,6 +45,7 @@ def _handle_signal(signum: int) -> None:
         while signal.SIGCONT not in threads.pending_signals:
             threads.yield_to_simulator(clock.deadline_after(3600))
         return
+
     handler = signal.getsignal(signum)
     if _wakeup_fd >= 0:
         os.write(_wakeup_fd, bytes([signum]))
@@ -93,12 +94,13 @@ def _run_timer(timer: "tuple[int | None, float]") -> None:
     `timer` is `(deadline in ns, repeat interval in seconds)`. This runs in a separate thread.
     """
     global _timer
-    if threads.wait(lambda: _timer is not timer, timer[0]):
+    deadline, interval_s = timer
+    if threads.wait(lambda: _timer is not timer, deadline):
         return
     threads.pending_signals.append(signal.SIGALRM)
     _timer = None, 0.0
-    if timer[1]:
-        _setitimer(signal.ITIMER_REAL, timer[1], timer[1])
+    if interval_s:
+        _setitimer(signal.ITIMER_REAL, interval_s, interval_s)
 
 
 def _getitimer(which: int = signal.ITIMER_REAL) -> tuple[float, float]:

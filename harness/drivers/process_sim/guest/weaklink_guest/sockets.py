@@ -98,6 +98,7 @@ class SocketState:
             return OUT | (IN if self.datagrams else 0) | (ERR if self.error else 0)
         if self.is_connecting:
             return 0
+
         events = OUT if self.is_write_closed or self.unacked_bytes < BUFFER_SIZE else 0
         if self.recv_buffer or self.is_read_closed:
             events |= IN
@@ -137,7 +138,10 @@ class SocketState:
         value = self.options[option]
         if self.endpoint_id is None or self.family != real.AF_INET or value is None:
             return
-        number = value == ZERO_LINGER if option == LINGER_OPTION else decode_option(value)
+        if option == LINGER_OPTION:  # Only a zero timeout matters, which makes `close` reset.
+            number = 1 if value == ZERO_LINGER else 0
+        else:
+            number = decode_option(value)
         channel.outbox.append(("socket option", self.endpoint_id, *option, int(number)))
 
     def take_error(self) -> int:
@@ -308,7 +312,8 @@ def close(fd: int) -> None:
     global close_count
     state = by_fd.pop(fd, None)
     _close(fd)
-    close_generations[fd] = close_count = close_count + 1
+    close_count += 1
+    close_generations[fd] = close_count
     if state is None:
         return
     state.fd_count -= 1
@@ -425,14 +430,16 @@ class Socket:
             family = self._state.family
             if self._state.kind != PAIR:
                 type = real.SOCK_DGRAM if self._state.kind == DATAGRAM else real.SOCK_STREAM
+
         if family == real.AF_INET6:
             raise OSError(
                 errno.EAFNOSUPPORT, "IPv6 is not simulated; use an IPv4 address such as 127.0.0.1"
             )
         if family not in (real.AF_INET, real.AF_UNIX):
             raise _os_error(errno.EAFNOSUPPORT)
+
         self._family = family
-        self._type = type & 0xF
+        self._type = type & 0xF  # Without flags such as SOCK_NONBLOCK.
         self._proto = 0 if proto is None or proto == -1 else proto
         self._timeout = 0.0 if type & real.SOCK_NONBLOCK else real.getdefaulttimeout()
         if fileno is None:
@@ -533,6 +540,7 @@ class Socket:
         state = self._open_state()
         if state.local:
             raise _os_error(errno.EINVAL)
+
         port: PortOrPath | None
         if self._family == real.AF_UNIX:
             host = address
@@ -545,6 +553,7 @@ class Socket:
             port = int(address[1])
             if resolve_host(host) not in ("127.0.0.1", channel.settings["address"]):
                 raise _os_error(errno.EADDRNOTAVAIL)
+
         flags = [
             bool(state.options.get((real.SOL_SOCKET, option)))
             for option in (real.SO_REUSEADDR, real.SO_REUSEPORT)
@@ -612,6 +621,7 @@ class Socket:
             target = resolve_host(address[0]), int(address[1])
         else:
             target = resolve_target(address)
+
         if state.kind == DATAGRAM:
             if not state.local:
                 self.bind(
@@ -619,12 +629,14 @@ class Socket:
                 )
             state.peer = target
             return
+
         if not state.is_connecting and state.is_connect_reported:
             if state.kind == LISTENING or state.endpoint_id is not None:
                 raise _os_error(errno.EISCONN)
             self._start_connect(target)
         elif state.is_connecting and self._timeout == 0:
             raise _os_error(errno.EALREADY)
+
         self._block_until(lambda: not state.is_connecting, errno.EINPROGRESS)
         state.is_connect_reported = True
         if not state.is_open:  # Reset the state, so that the program can retry.
@@ -647,6 +659,7 @@ class Socket:
             local_host = "127.0.0.1" if target[0] == "127.0.0.1" else channel.settings["address"]
             local = (local_host, state.local[1] if state.local else channel.request("port"))
             remote = target
+
         release_port(state)
         _connection_count += 1
         # Successive interpreters share a PID, and a connection can outlive its interpreter.
@@ -657,6 +670,7 @@ class Socket:
         state.is_connecting = True
         state.is_connect_reported = False
         endpoints[state.endpoint_id] = state
+
         channel.outbox.append(("connect", state.endpoint_id, local, remote))
         for option in state.options:
             state.report_option(option)
@@ -716,6 +730,7 @@ class Socket:
                 raise _os_error(errno.EAGAIN)
             self._block_until(lambda: files.poll_fd(self._fd) & (IN | HUP))
             return files.real_read(self._fd, size)
+
         self._wait_readable(size, flags)
         if not state.recv_buffer and not state.has_peer_closed:
             self._raise_pending_error()
@@ -861,7 +876,7 @@ def getaddrinfo(
     is_wildcard = host in (None, "", "0.0.0.0") and flags & real.AI_PASSIVE
     address = "0.0.0.0" if is_wildcard else resolve_host(host)
     port = {"http": 80, "https": 443}.get(port, port) if isinstance(port, str) else port
-    kinds = [(real.SOCK_STREAM, 6), (real.SOCK_DGRAM, 17)]
+    kinds = [(real.SOCK_STREAM, real.IPPROTO_TCP), (real.SOCK_DGRAM, real.IPPROTO_UDP)]
     return [
         (real.AF_INET, kind, protocol, "", (address, int(port or 0)))
         for kind, protocol in kinds

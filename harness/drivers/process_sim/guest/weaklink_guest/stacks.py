@@ -60,9 +60,10 @@ def _task_frames(task: "Task[Any]") -> "list[FrameType]":
         attr = next(
             (attr for attr in AWAITED_ATTR_BY_FRAME_ATTR if getattr(awaitable, attr, None)), None
         )
-        if attr:
-            frames.append(getattr(awaitable, attr))
-        awaitable = getattr(awaitable, AWAITED_ATTR_BY_FRAME_ATTR[attr]) if attr else None
+        if not attr:
+            break
+        frames.append(getattr(awaitable, attr))
+        awaitable = getattr(awaitable, AWAITED_ATTR_BY_FRAME_ATTR[attr])
     return frames
 
 
@@ -77,19 +78,20 @@ def collect_stacks() -> "list[tuple[str, list[FrameType]]]":
         for thread in threading.enumerate()
         if thread.ident in top_frames
     ]
+
     if "asyncio" in sys.modules:
         task_class = sys.modules["asyncio"].Task
         tasks = [
-            item
-            for item in gc.get_objects()
-            if issubclass(type(item), task_class) and not item.done()
+            candidate
+            for candidate in gc.get_objects()
+            if issubclass(type(candidate), task_class) and not candidate.done()
         ]
         tasks.sort(key=lambda task: (len(task.get_name()), task.get_name()))
-        waiting = (item for item in tasks if not getattr(item.get_coro(), "cr_running", False))
+        waiting = (task for task in tasks if not getattr(task.get_coro(), "cr_running", False))
         stacks += [(task.get_name(), _task_frames(task)) for task in waiting]
-    return [(name, item) for name, item in stacks if any(map(_is_program_frame, item))] or stacks[
-        :1
-    ]
+
+    in_program = [(name, frames) for name, frames in stacks if any(map(_is_program_frame, frames))]
+    return in_program or stacks[:1]
 
 
 def innermost_program_frame(frames: "list[FrameType]") -> int:
@@ -112,5 +114,6 @@ def report_process() -> None:
         module = sys.modules.get(f"{package}.process")
         if module and module.current_process().name != "MainProcess":
             name = module.current_process().name
-    location = format_location(collect_stacks()[-1][1])
+    _, frames = collect_stacks()[-1]
+    location = format_location(frames)
     channel.outbox.append(("description", f"{name}: {location}"))

@@ -35,9 +35,12 @@ def find_site() -> str:
         if code.co_name == "_run_once" and "asyncio" in code.co_filename:
             task = sys.modules["asyncio"].current_task(frame.f_locals["self"])
             return " < ".join(lines) or getattr(task, "_weaklink_site", "")
+
         # A caller at the top level of a module usually just starts the server.
-        if (file := _get_program_file(frame)) and not (lines and code.co_name == "<module>"):
-            lines.append(f"{'' if file == last_file else f'{file}:'}{frame.f_lineno}")
+        is_module_level_caller = lines and code.co_name == "<module>"
+        file = _get_program_file(frame)
+        if file and not is_module_level_caller:
+            lines.append(str(frame.f_lineno) if file == last_file else f"{file}:{frame.f_lineno}")
             last_file = file
         frame = frame.f_back
     return " < ".join(lines)

@@ -131,16 +131,19 @@ def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = N
     while True:
         if ready is not None and (result := ready()):
             return result
+
         thread.ready = ready
         thread.deadline = deadline
         thread.just_polled = True
         _switch_thread(thread)
         if on_resume:
             on_resume()
+
         result = thread.result
         thread.ready = thread.deadline = thread.result = None
         if result and not (thread is main and pending_signals):
             return result
+
         while thread is main and pending_signals:
             handled_signal_count += 1
             handle_signal(pending_signals.pop(0))
@@ -195,7 +198,8 @@ def _program_location(frame: "FrameType | None") -> str:
     return ""
 
 
-_spin_state = [0, 0]  # The current time, and the number of unsuccessful polls at that time.
+_spin_time = 0  # The time of the latest unsuccessful poll.
+_spin_count = 0  # How often the poll has been repeated at that time.
 
 
 def record_spin() -> bool:
@@ -206,8 +210,14 @@ def record_spin() -> bool:
     Returns:
         Whether time has advanced.
     """
-    _spin_state[:] = clock.now(), _spin_state[1] + 1 if _spin_state[0] == clock.now() else 0
-    if _spin_state[1] <= MAX_SPINS:
+    global _spin_time, _spin_count
+    if _spin_time == clock.now():
+        _spin_count += 1
+    else:
+        _spin_time = clock.now()
+        _spin_count = 0
+
+    if _spin_count <= MAX_SPINS:
         return False
     leap_forward()
     return True
@@ -233,7 +243,8 @@ def record_step(*, is_poll: bool = True) -> None:
         leap_forward()
 
 
-_last_leap = [0, 0]  # The end and the length of the last leap.
+_last_leap_end = 0
+_last_leap_length = 0
 
 
 def leap_forward() -> None:
@@ -241,12 +252,15 @@ def leap_forward() -> None:
 
     Each consecutive sleep is twice as long as the previous one, up to a limit.
     """
-    is_consecutive = clock.now() - _last_leap[0] < clock.LEAP_NS
-    length = (
-        min(2 * _last_leap[1], MAX_LEAP_NS) if is_consecutive and _last_leap[1] else clock.LEAP_NS
-    )
-    _last_leap[:] = clock.now() + length, length
-    wait(None, _last_leap[0])
+    global _last_leap_end, _last_leap_length
+    is_consecutive = clock.now() - _last_leap_end < clock.LEAP_NS
+    if is_consecutive and _last_leap_length:
+        length = min(2 * _last_leap_length, MAX_LEAP_NS)
+    else:
+        length = clock.LEAP_NS
+    _last_leap_end = clock.now() + length
+    _last_leap_length = length
+    wait(None, _last_leap_end)
 
 
 def _yield_after_clock_leap() -> None:
@@ -282,7 +296,8 @@ def _switch_thread(caller: "GuestThread | None") -> None:
         runnable.sort(key=lambda thread: thread.last_scheduled)
         index = channel.choose("next", len(runnable)) % len(runnable)
     current = runnable[index]
-    current.last_scheduled = _switch_count = _switch_count + 1
+    _switch_count += 1
+    current.last_scheduled = _switch_count
     if current is not caller:
         current.gate.release()
         if caller is not None:
