@@ -140,9 +140,9 @@ class RoleTracker:
 def _make_role_op(node: NodeId, role: Role, is_term: bool) -> Op:
     if role.name == "leader" and role.epoch and not is_term:
         return observation("role", [role.name, role.epoch, role.group, NO_TERM], node=node)
-    return observation(
-        "role", [role.name, role.epoch, *([role.group] if role.group else [])], node=node
-    )
+    if role.group:
+        return observation("role", [role.name, role.epoch, role.group], node=node)
+    return observation("role", [role.name, role.epoch], node=node)
 
 
 class NodeFaults:
@@ -188,18 +188,21 @@ class MembershipTracker:
         """Adopt the "members" list that a node has reported, unless its "epoch" is outdated."""
         if data.get("intact") in self._nodes:
             self.intact_reports[data["intact"]] += 1
-        if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
-            if int(data["epoch"]) > self._epoch:
-                self.chains.clear()
-            self.chains.update(tuple(chain) for chain in data.get("chains", ()))
-            self._epoch = int(data["epoch"])
-            before = set(self.current) or self._nodes
-            self.current = tuple(str(node) for node in data["members"])
-            if self._triggers:
-                for node in sorted(before ^ set(self.current)):
-                    self._triggers.on_membership_change(
-                        node, MEMBER_REMOVED if node in before else MEMBER_ADDED
-                    )
+        epoch = int(data["epoch"])
+        if epoch < self._epoch or not self._nodes.issuperset(data["members"]):
+            return
+
+        if epoch > self._epoch:
+            self.chains.clear()
+        self.chains.update(tuple(chain) for chain in data.get("chains", ()))
+        self._epoch = epoch
+
+        before = set(self.current) or self._nodes
+        self.current = tuple(str(node) for node in data["members"])
+        if self._triggers:
+            for node in sorted(before ^ set(self.current)):
+                change = MEMBER_REMOVED if node in before else MEMBER_ADDED
+                self._triggers.on_membership_change(node, change)
 
 
 def skip_reason(
@@ -261,7 +264,8 @@ def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
     kind = FAULT_KIND_BY_ACTION.get(type(action)) or (
         action.fault if isinstance(action, HealDisk) else CLOCK_SKEWED
     )
-    if ((node, kind) in view.node_faults) is is_healing:
+    has_fault = (node, kind) in view.node_faults
+    if has_fault == is_healing:
         return ""
     part, state = FAULT_STATES[kind]
     return f"{node}'s {part} is {'not' if is_healing else 'already'} {state}"
@@ -385,6 +389,7 @@ def choose_admin_node(view: ClusterView) -> NodeId:
     Prefer a running leader, then any running member, and finally the first node.
     """
     running = [node for node in view.members or view.nodes if view.is_running(node)]
-    return next(
-        (n for n in view.nodes_with_role("leader") if n in running), (*running, *view.nodes)[0]
-    )
+    for leader in view.nodes_with_role("leader"):
+        if leader in running:
+            return leader
+    return running[0] if running else view.nodes[0]

@@ -45,6 +45,7 @@ class ChainGuard(QuorumGuard):
         erases = find_erased([action])
         if not erases:
             return ""
+
         erased_together = find_erased(planned)
         for chain in self._members.chains or self._initial_chains:
             is_deliberate = len(chain) > 1 and erased_together.issuperset(chain)

@@ -81,6 +81,7 @@ class _PendingOperation(Struct, eq=False):
                 result = self.steps[-1].result if self.steps else None
                 action = next(self.plan) if result is None else self.plan.send(result)
                 self.steps.append(_ActionProgress(action))
+
         unfinished = [step for step in self.steps if step.result is None]
         # Nodes start together, because they may wait for each other.
         only_starts = all(isinstance(step.action, StartNode) for step in self.steps)
@@ -141,6 +142,7 @@ class NemesisExecutor:
             if blocker:
                 return
             self._plan(operation)
+
         while steps := operation.list_due_steps():
             blocker = None
             for step in steps:
@@ -171,6 +173,7 @@ class NemesisExecutor:
             operation.waiting_since = None
 
     def _plan(self, operation: _PendingOperation) -> None:
+        """Ask the nemesis for an operation's actions, given what other operations are changing."""
         in_transition = frozenset(
             step.action.node
             for other in self._operations
@@ -232,15 +235,18 @@ class NemesisExecutor:
             self._advance(waiter)
 
     def _complete(self, operation: _PendingOperation) -> None:
+        """Report an operation's completion, after waiting for the nodes that it is starting."""
         self._operations.remove(operation)
         actions = [step.action for step in operation.steps]
         results = [step.result for step in operation.steps if step.result is not None]
         completion = self._nemesis.complete_op(operation.op, actions, results)
+
         delay = operation.delay + sum(result.delay for result in results)
         if delay and isinstance(completion.value, dict):
             cause = operation.delayed_by if operation.delay else KILL_POINT
             lateness = {"delay": delay, "delayed_by": cause}
             completion = replace(completion, value=completion.value | lateness)
+
         starts = [
             action
             for action, result in zip(actions, results, strict=True)

@@ -129,7 +129,8 @@ class _Outbox:
         data = b"".join(self.ready)
         self.ready = []
         is_eof = self.has_ended and not (self.held or self._has_sent_eof)
-        self._has_sent_eof |= is_eof
+        if is_eof:
+            self._has_sent_eof = True
         return data, is_eof
 
 
@@ -176,12 +177,15 @@ class Interceptor:
             return
         if is_from_client and self._tracker.tls and not self.tls and self._connection.allows_tls:
             self.tls = self._tracker.tls.accept(self._link[1], data)
-        for chunk in self.tls.decrypt(data, is_from_client=is_from_client) if self.tls else (data,):
+
+        chunks = self.tls.decrypt(data, is_from_client=is_from_client) if self.tls else (data,)
+        for chunk in chunks:
             if not self._to_server.is_discarding:
                 self._decode(chunk, is_from_client=is_from_client)
         self._flush()
 
     def _decode(self, data: bytes, *, is_from_client: bool) -> None:
+        """Pass plaintext to the decoder. Empty `data` means the end of the sender's stream."""
         message = self._find_streamed_message() if data and not is_from_client else None
         if message:
             self._observe(message, is_reply=True)
@@ -189,16 +193,20 @@ class Interceptor:
         self._batch_error = ""
         if message:
             self.on_reply_end(message)
+
         if self._connection.is_detecting:
             self._port.call_later(DETECTION_TIMEOUT, self._end_detection)
-        if self._connection.stop_reason or not (data or is_from_client):
+        has_server_closed = not data and not is_from_client
+        if self._connection.stop_reason or has_server_closed:
             for request in list(self._at_reply_end):  # The decoder cannot report their ends now.
                 self.on_reply_end(request)
+
         if not data:
             if self._repetition and not is_from_client:
                 self._repetition.on_reply_data(b"")
             outbox = self._to_server if is_from_client else self._to_client
-            outbox.has_ended |= not outbox.is_discarding
+            if not outbox.is_discarding:
+                outbox.has_ended = True
 
     def _find_streamed_message(self) -> Request | None:
         """Return a delivery if the server's data continues a stream, such as server-sent events."""
@@ -276,6 +284,7 @@ class Interceptor:
         if barrier and request.kind in _WRITE_KINDS and not self.is_from_clients:
             step = self._tracker.make_step(self._link, request.label)
             barrier.wait(step, self._start_hold(self._to_server), self._port.call_later)
+
         rule = self._observe(request, is_reply=False)
         if rule and rule.error:
             return rule.error
@@ -292,6 +301,7 @@ class Interceptor:
             and len(self._open_responses) < MAX_TABLE_SIZE
         ):
             self._open_responses[request] = _OpenResponse(self._tracker.client_requests)
+
         if not is_empty:
             self._observe(request, is_reply=True, status=status)
         elif request.kind is StepKind.WRITE:
@@ -327,6 +337,7 @@ class Interceptor:
             if request:
                 self.on_reply(request)
             return
+
         label = "" if request else self._label_next_position()
         if (reason := self._connection.stop_reason) == UNKNOWN_PROTOCOL:
             tracker.traffic.add_stream_data(self._link, label, self.site, data)
@@ -351,6 +362,7 @@ class Interceptor:
     # Effects
 
     def _observe(self, request: Request, *, is_reply: bool, status: str = "") -> RequestRule | None:
+        """Report a request or reply to the tracker. Apply and return the rule that it selects."""
         if self._to_client.is_discarding:
             return None
         decoder = self._connection.decoder
@@ -365,6 +377,7 @@ class Interceptor:
             self.sender_handle,
             self._number,
         )
+
         if rule := self._tracker.observe(occurrence, self._port.random):
             self._apply(rule, occurrence)
             scope = decoder.errors.get(rule.error) if decoder else None

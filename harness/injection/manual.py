@@ -88,7 +88,8 @@ class InjectedFault:
     def __str__(self) -> str:
         end = ", still active" if self.ended is None else f" to {self.ended:.3f} s"
         counts = ", ".join(f"{number} {effect}" for effect, number in self.evidence.items())
-        return f"{self.description} from {self.started:.3f} s{end}{f': {counts}' if counts else ''}"
+        summary = f"{self.description} from {self.started:.3f} s{end}"
+        return f"{summary}: {counts}" if counts else summary
 
 
 class FaultInjector(ABC):
@@ -240,7 +241,9 @@ class FaultInjector(ABC):
                 if not (result.applied or isinstance(step, ResumeNode)):
                     raise FaultError(f"cannot heal {description}: {result.reason}")
                 if isinstance(step, HealLinks):
-                    fault.evidence.update({name: n for name, n in result.evidence.items() if n})
+                    fault.evidence.update(
+                        {name: count for name, count in result.evidence.items() if count}
+                    )
             if require_effect and not fault.evidence:
                 message = f"{description} had no effect, because it affected no traffic"
                 raise FaultError(message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=NO_EFFECT_HINT)
@@ -264,14 +267,21 @@ class FaultInjector(ABC):
     def _links_between(self, description: str, sides: Sequence[Side]) -> tuple[DirectedLink, ...]:
         """Return the links between different sides, or between a single side and the rest."""
         __tracebackhide__ = True
-        groups: list[Collection[NodeId]] = [self._resolve(description, s) for s in sides or [()]]
+        if not sides:
+            raise FaultError(f"{description}: expected at least one name")
+        groups: list[Collection[NodeId]] = [self._resolve(description, side) for side in sides]
         if len(groups) == 1:
             everything = {node for nodes in self._nodes_by_name().values() for node in nodes}
             groups.append(everything.difference(groups[0]))
-        pairs = {(a, b) for pair in combinations(groups, 2) for a, b in product(*pair) if a != b}
-        if not pairs:
+
+        links = set()
+        for first_group, second_group in combinations(groups, 2):
+            for first, second in product(first_group, second_group):
+                if first != second:
+                    links |= {(first, second), (second, first)}
+        if not links:
             raise FaultError(f"{description}: there is no link between these nodes")
-        return tuple(sorted(pairs | {(b, a) for a, b in pairs}))
+        return tuple(sorted(links))
 
 
 def describe_call(method: str, arguments: Sequence[Side]) -> str:

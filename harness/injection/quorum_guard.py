@@ -54,10 +54,15 @@ class QuorumGuard:
         affected = (erases | removes).intersection(view.nodes) - self._removed
         if not affected or 2 * len(find_erased(planned)) >= len(view.nodes):
             return ""
+
         lost = self._find_members_without_data(view).intersection(view.nodes)
         leaving = self.possibly_removed | _find_subjects(REMOVE_NODE, self._in_progress)
-        if affected <= self._corrupted or (removes and (removes <= leaving | lost or not lost)):
+        if affected <= self._corrupted:
             return ""
+        # A removal is harmless if no data is lost, or if its node does not count as intact anyway.
+        if removes and (not lost or removes <= leaving | lost):
+            return ""
+
         # In the worst case, only the removals of the members that have their data take effect.
         intact = set(view.members or view.nodes) - lost - leaving - affected
         if len(intact) > len(lost | erases):

@@ -76,6 +76,7 @@ class _ServiceBarrier:
         self._running_timers = 0
 
     def wait(self, step: Step, release: Callback, call_later: CallLater) -> None:
+        """Hold a write until the current round ends. Start a round if none is in progress."""
         if self._long_rounds and step not in self._steps_with_long_round:
             # If a poll has already started a round, this extends it.
             self._steps_with_long_round.add(step)
@@ -197,6 +198,7 @@ class Repetition:
         self._advance()
 
     def _advance(self) -> None:
+        """Once the original's reply has ended or is overdue, send the copy or finish."""
         if self._copy_reply.has_ended and self._close_copy:
             self._close_copy()  # The receiver may serve one connection at a time.
         if self._has_ended or not (self._reply.has_ended or self._is_reply_overdue):

@@ -323,18 +323,19 @@ class StepTracker:
         if (state := self._rules.get(rule.tag)) is None:
             return
         state.affected += 1
-        link = occurrence.link
+        sender, receiver = occurrence.link
         request = occurrence.request
         status = rule.error or occurrence.status
         if rule.step and state.affected == 1:
-            node = link[0] if rule.effect.hits_sender(rule.step) else link[1]
+            node = sender if rule.effect.hits_sender(rule.step) else receiver
             self._on_report(StepReached(rule.tag, node, occurrence.site, occurrence.origin))
-        if link[1] != DISK:
+        if receiver != DISK:
             self._on_report(
                 AffectedRequest(
                     rule.tag,
                     rule.effect,
-                    *link,
+                    sender,
+                    receiver,
                     request.method,
                     request.path,
                     int(status) if status.isdecimal() else 0,
@@ -350,6 +351,11 @@ class StepTracker:
         self._on_report(StepReached(rule.tag, node, occurrence.site, occurrence.origin, reason))
 
     def _record(self, step: Step, occurrence: StepOccurrence) -> None:
+        """Count an occurrence of a step, and report a sample of the occurrences.
+
+        Each call site has a count for its first call within an operation, one for its second call,
+        and so on. An occurrence is reported when its count reaches a power of two.
+        """
         is_reply = occurrence.is_reply
         site = occurrence.site
         request = occurrence.request
@@ -360,20 +366,24 @@ class StepTracker:
             counts = self._counts[step, is_reply] = _StepCounts()
         if (at_site := counts.sites.get(site)) is None:
             at_site = counts.sites[site] = _SiteCounts([0] * (MAX_REPETITION + 1))
+
         if at_site.operation != self.client_requests or step.sender == CLIENTS:
             at_site.operation = self.client_requests
             at_site.in_operation = 0
         counts.total += 1
         at_site.in_operation += 1
+
         if not (is_reply or counts.is_wait_reported) and step in self._waiting_steps:
             counts.is_wait_reported = True
             self._on_report(StepEvent(step, request.kind, counts.total, site=site, is_waiting=True))
+
         # Polls repeat without limit. Counting them as first calls keeps them in the history.
         repetition = at_site.in_operation if at_site.in_operation <= MAX_REPETITION else 1
         at_site.by_repetition[repetition] += 1
         is_repeatable = request.is_repeatable and request.kind is StepKind.WRITE and not is_reply
         is_first_repeatable = is_repeatable and not at_site.has_repeatable
-        if at_site.by_repetition[repetition].bit_count() == 1 or is_first_repeatable:
+        is_power_of_two = at_site.by_repetition[repetition].bit_count() == 1
+        if is_power_of_two or is_first_repeatable:
             at_site.has_repeatable |= is_repeatable
             errors = () if is_reply else tuple(sorted(request.errors))
             self._on_report(
@@ -414,11 +424,12 @@ def _make_trace_event(
 
 
 def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
+    """Return whether a rule selects this kind of request or reply. `_is_due` decides when."""
     rule = state.rule
     request = occurrence.request
     if rule.effect.is_at_reply(step) != occurrence.is_reply and step.receiver != DISK:
         return False
-    if rule.step is None:
+    if rule.step is None:  # An HTTP fault, which selects by link, method and path.
         return (
             occurrence.link in rule.links
             and not rule.is_immediate
@@ -426,6 +437,7 @@ def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
             and rule.method in ("", request.method)
             and (not rule.path or bool(_compile_path(rule.path).fullmatch(unquote(request.path))))
         )
+
     if (rule.step.sender, rule.step.receiver) != (step.sender, step.receiver):
         return False
     if rule.effect is StepEffect.PERSISTENT_ERROR and state.selected:
@@ -436,7 +448,9 @@ def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
 
 
 def _is_due(state: _RuleState, request: Request, random: Callable[[], float]) -> bool:
+    """Return whether a rule takes effect on this request, which the rule matches."""
     rule = state.rule
+    # A request that can get the status 503 can get any HTTP status.
     is_status = rule.error.isdecimal() and "503" in request.errors
     return (
         state.matched >= rule.occurrence
@@ -451,6 +465,7 @@ def _is_due(state: _RuleState, request: Request, random: Callable[[], float]) ->
 def _compile_path(pattern: str) -> re.Pattern[str]:
     """Compile a path in which `*` matches any text, and `{name}` matches one segment."""
     parts = re.split(r"(\*|\{\w+\})", unquote(pattern))
+    # Literal text and wildcards alternate.
     parts[::2] = map(re.escape, parts[::2])
     parts[1::2] = [".*" if wildcard == "*" else "[^/]+" for wildcard in parts[1::2]]
     return re.compile("".join(parts), re.DOTALL)

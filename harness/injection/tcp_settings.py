@@ -32,4 +32,5 @@ def select_tcp_sysctls(supported: Collection[str]) -> dict[str, str]:
 
 def get_orphan_timeout(host: str) -> Nanos:
     """Return the time after a loss from which an orphan on `host` no longer retransmits."""
+    # Clients have the default settings of Linux, and nodes have ORPHAN_SYSCTLS.
     return (103 if host == CLIENTS else 2) * SECOND

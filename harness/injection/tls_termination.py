@@ -35,8 +35,10 @@ class TlsTerminator:
         is_handshake = data.startswith(HANDSHAKE_RECORD)
         if not (is_handshake and is_trusted):
             return None
-        report = self._on_failure if server in self._stubs else None
-        return TlsBridge(self._context, partial(report, server) if report else None)
+        on_failure = None
+        if self._on_failure and server in self._stubs:
+            on_failure = partial(self._on_failure, server)
+        return TlsBridge(self._context, on_failure)
 
 
 class EncryptedCopy:

@@ -162,12 +162,14 @@ class ScheduleOptions(Options):
                 conflicting.add(key)
                 message = f"cannot be combined with `{other}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
+
         for key, alternatives in _REQUIRED_KEYS.items():
             if key in given - conflicting and given.isdisjoint(alternatives):
                 message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
                 if key == "duration" and "interval" in given:
                     message += ". `interval` chooses random durations, so replace it with `every`"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
+
         if self.until and self.until <= (self.start_time or self.not_before or 0):
             message = "must be later than the first injection"
             yield OptionError(("until",), message, OptionCode.OUT_OF_RANGE)
@@ -241,8 +243,8 @@ def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[Optio
     if "trigger" in options:
         schedule = convert_options(ScheduleOptions, {"trigger": options["trigger"]})
         for path, name in schedule.written_triggers():
-            if why := impossible_trigger_reason(name, system):
-                yield OptionError(path, why, OptionCode.UNSUPPORTED)
+            if reason := impossible_trigger_reason(name, system):
+                yield OptionError(path, reason, OptionCode.UNSUPPORTED)
 
 
 def impossible_trigger_reason(trigger: str, system: System) -> str:
@@ -250,13 +252,12 @@ def impossible_trigger_reason(trigger: str, system: System) -> str:
     verb = trigger_verb(trigger)
     names = _type_names_by_verb(system)
     if not verb:
-        reportable = {
-            *system.roles,
-            *system.capabilities.states,
-            *((MEMBER_ADDED, MEMBER_REMOVED) if names else ()),
-        }
+        reportable = {*system.roles, *system.capabilities.states}
+        if names:
+            reportable |= {MEMBER_ADDED, MEMBER_REMOVED}
         if trigger in reportable:
             return ""
+
         hint = (
             suggest_spelling(trigger, reportable)
             if reportable
@@ -267,6 +268,7 @@ def impossible_trigger_reason(trigger: str, system: System) -> str:
                 hint = f"did you mean {{{verb}: {trigger}}}?"
                 break
         return f"no node of {system.name!r} reports the role or state {trigger!r}: {hint}"
+
     supported_verbs = (
         (SENDS, RECEIVES, *PROGRAM_VERBS)
         if isinstance(system, StdioSystem)
@@ -277,6 +279,7 @@ def impossible_trigger_reason(trigger: str, system: System) -> str:
             f"`{verb}` triggers are not supported for {system.name!r}: use "
             f"{suggest_spelling('', supported_verbs)}"
         )
+
     subject = trigger.removeprefix(f"{verb} ")
     if names and subject.lower() not in (RARE, *map(str.lower, names[verb])):
         hint = suggest_spelling(subject.title(), names[verb])
@@ -306,10 +309,13 @@ def candidate_triggers(system: System) -> list[Any]:
             [{CREATES: "*"}, {WRITES: "*"}],
             [{LOGS: pattern} for pattern in COMMON_LOG_PATTERNS],
         ]
+
     max_size = max(map(len, groups))
-    return [
-        item for group in groups if group for item in list(group) * round(max_size / len(group))
-    ]
+    candidates: list[Any] = []
+    for group in filter(None, groups):
+        copies = round(max_size / len(group))
+        candidates += list(group) * copies
+    return candidates
 
 
 def rare_triggers(system: System) -> list[Any]:
@@ -388,10 +394,15 @@ class TriggerSet:
         """
         if verb == RECEIVES:
             self._last_received[node] = type_name
-        if (trigger := f"{verb} {type_name.lower()}") in self._triggers:
+
+        trigger = f"{verb} {type_name.lower()}"
+        if trigger in self._triggers:
             self._on_trigger(node, trigger, f"{verb} {type_name}")
-        if (rare := f"{verb} {RARE}") in self._triggers:
-            key = trigger, self._last_received.get(node, "") if verb == PERSISTS else ""
+
+        rare = f"{verb} {RARE}"
+        if rare in self._triggers:
+            cause = self._last_received.get(node, "") if verb == PERSISTS else ""
+            key = (trigger, cause)
             self._occurrences[key] += 1
             if self._occurrences[key] in RARE_OCCURRENCES:
                 self._on_trigger(node, rare, f"{verb} {type_name}")
@@ -415,9 +426,8 @@ class TriggerSet:
         `path` is relative to the node's data directory. `is_new` means that the file was created or
         renamed into place. A glob may match the whole path or only the file name.
         """
-        for trigger, verb, glob in self._triggers_with_verbs(
-            (CREATES, WRITES) if is_new else (WRITES,)
-        ):
+        verbs = (CREATES, WRITES) if is_new else (WRITES,)
+        for trigger, verb, glob in self._triggers_with_verbs(verbs):
             if fnmatchcase(path, glob) or fnmatchcase(path.rpartition("/")[2], glob):
                 self._on_trigger(
                     node, trigger, f"{verb} {truncate_middle(path, MAX_EXCERPT_LENGTH)}"
@@ -435,11 +445,12 @@ class TriggerSet:
             if pattern not in self._patterns:
                 self._patterns[pattern] = LogPattern(pattern)
             search = self._patterns[pattern].search
-            matches = (search(line.decode(errors="replace")) for line in lines)
-            if (match := next((text for text in matches if text is not None), None)) is not None:
-                self._on_trigger(
-                    node, trigger, f"logs {truncate_middle(match, MAX_EXCERPT_LENGTH)!r}"
-                )
+            for line in lines:
+                match = search(line.decode(errors="replace"))
+                if match is not None:
+                    excerpt = truncate_middle(match, MAX_EXCERPT_LENGTH)
+                    self._on_trigger(node, trigger, f"logs {excerpt!r}")
+                    break
 
     def _triggers_with_verbs(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
         """Yield `(trigger, verb, subject)` for each awaited trigger that uses one of `verbs`."""

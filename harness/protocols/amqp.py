@@ -149,14 +149,16 @@ class AmqpDecoder(Decoder):
         on_method: Callable[[int, _Method, int], None],
         read_content: Callable[[int, int], Reader],
     ) -> Reader:
+        """Read one direction's frames, and pass each channel's methods and content to handlers."""
         try:
             for count in itertools.count():
                 yield _FRAME_HEADER.size
                 frame_type, number, payload_size = _FRAME_HEADER.unpack_from(stream.buffer)
-                size = _FRAME_HEADER.size + payload_size + 1
-                if frame_type == _METHOD and number:
+                size = _FRAME_HEADER.size + payload_size + 1  # One byte marks the frame's end.
+                if frame_type == _METHOD and number:  # Channel 0 is the connection itself.
                     yield size
-                    on_method(number, self._codec.unmarshal(bytes(stream.buffer[:size]))[2], size)
+                    _, _, method = self._codec.unmarshal(bytes(stream.buffer[:size]))
+                    on_method(number, method, size)
                 elif frame_type in (_CONTENT_HEADER, _CONTENT_BODY):
                     yield from read_content(number, size)
                 elif frame_type in (_METHOD, _HEARTBEAT):
@@ -211,11 +213,13 @@ class AmqpDecoder(Decoder):
         request = Request(" ".join(["publish", *names]), channel.write_kind)
         if not channel.has_confirms:
             return self.observer.on_request(request)
+
         # A nack cannot overtake the reply to an earlier call, and it comes from a queue.
         if not (channel.calls or method.routing_key.startswith(_DIRECT_REPLY)):
             request.errors = (NACK,)
         channel.client_tag += 1
-        if not (error := self.observer.on_request(request)):
+        error = self.observer.on_request(request)
+        if not error:
             channel.server_tag += 1
             channel.unconfirmed[channel.server_tag] = _Unconfirmed(request, channel.client_tag)
         return error
@@ -363,6 +367,7 @@ def _pop_acknowledged(pending: OrderedDict[int, T], method: _Method) -> list[T]:
     last = method.delivery_tag
     if not getattr(method, "multiple", False):
         return [pending.pop(last)] if last in pending else []
+    # With `multiple`, the tag 0 stands for all outstanding messages.
     tags = list(itertools.takewhile(lambda tag: tag <= last or last == 0, pending))
     return [pending.pop(tag) for tag in tags]
 

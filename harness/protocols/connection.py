@@ -106,13 +106,15 @@ class DecodedConnection:
         prefixes = bytes(client.buffer), bytes(server.buffer)
         needs_more = False
         for decoder_type in DECODERS:
-            if is_match := decoder_type.detect(*prefixes):
+            is_match = decoder_type.detect(*prefixes)
+            if is_match:
                 self.decoder = decoder = decoder_type(client, server, self._observer)
                 decoder.shared = self._shared
                 self._readers = {client: decoder.read_client(), server: decoder.read_server()}
                 for stream, reader in self._readers.items():
                     stream.feed(b"", reader)
                 return
-            needs_more |= is_match is None
+            if is_match is None:
+                needs_more = True
         if not needs_more or sum(map(len, prefixes)) > MAX_PREFIX_BYTES:
             raise UndecodableError(UNKNOWN_PROTOCOL)

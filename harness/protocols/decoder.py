@@ -132,7 +132,7 @@ class Stream:
     def forward(self, size: int) -> None:
         """Send the next `size` bytes to the other end, including those that have yet to arrive.
 
-        If some have, the reader must yield next. It is resumed only after they have passed.
+        If some are still missing, the reader must yield next. It is resumed after they have passed.
         """
         buffer = self.buffer
         if data := bytes(buffer if size >= len(buffer) else buffer[:size]):
@@ -162,7 +162,8 @@ class Stream:
         """
         self.buffer += data
         if self._remaining:
-            (self.drop if self._is_dropping else self.forward)(self._remaining)
+            consume = self.drop if self._is_dropping else self.forward
+            consume(self._remaining)
             if self._deferred and not self._remaining:
                 self._send(self._deferred)
                 self._deferred = b""

@@ -90,23 +90,26 @@ class Http1Decoder(Decoder):
         buffer = self.client.buffer
         while len(self._pending) < MAX_TABLE_SIZE:
             yield 1
-            head = _REQUEST_HEAD.match(buffer) or (
-                yield from _await_head(client, _REQUEST_HEAD, _REQUEST_START)
-            )
+            head = _REQUEST_HEAD.match(buffer)
+            if not head:
+                head = yield from _await_head(client, _REQUEST_HEAD, _REQUEST_START)
             method = head[1].decode()
             target = head[2].decode(errors="replace")
             size = head.end()
             headers = _parse_headers(head[0])
             length = _find_body_length(headers, default=0)
+
             body = b""
             expects_continue = length != 0 and b"expect" in headers
             if length and not expects_continue and b"/json" in headers.get(b"content-type", b""):
                 body = yield from _peek_body(buffer, size, length, target)
+
             request = describe_request(method, target, headers, body)
             if status := self.observer.on_request(request):
                 client.drop(size)
                 yield from self._reject(int(status), method, length, expects_continue)
             self._pending.append(request)
+
             if expects_continue:
                 client.forward(size)
                 size = 0
@@ -127,13 +130,14 @@ class Http1Decoder(Decoder):
             if self._rejection and not pending:
                 server.drop(len(buffer))
                 continue
-            head = _RESPONSE_HEAD.match(buffer) or (
-                yield from _await_head(server, _RESPONSE_HEAD, _RESPONSE_START)
-            )
+
+            head = _RESPONSE_HEAD.match(buffer)
+            if not head:
+                head = yield from _await_head(server, _RESPONSE_HEAD, _RESPONSE_START)
             status = head[1].decode()
             if not pending:  # A server may send 408 before it closes an idle connection.
                 yield from self._forward_response(head, has_body=True)
-            elif status[0] == "1" and status != "101":
+            elif status[0] == "1" and status != "101":  # An interim response.
                 if status == "100" and self._awaiting_continue is pending[0]:
                     self._awaiting_continue = None
                 server.forward(head.end())
@@ -211,12 +215,17 @@ class Http1Decoder(Decoder):
 def _await_head(
     stream: Stream, whole: re.Pattern[bytes], start: re.Pattern[bytes]
 ) -> Generator[int, None, re.Match[bytes]]:
-    """Wait for the rest of a head. Give up early on other data, for which the peer may wait."""
+    """Wait for a complete message head, and return its match of the pattern `whole`.
+
+    Fail as soon as the data does not match `start`. The sender of other data may be waiting for a
+    response, and would never complete a head.
+    """
     buffer = stream.buffer
     searched = 0
     while buffer[0] in b"\r\n":
         stream.forward(len(buffer) - len(buffer.lstrip(b"\r\n")))
         yield 1
+
     while not _EMPTY_LINE.search(buffer, searched) and start.match(buffer, 0, 1024):
         searched = max(0, len(buffer) - 2)
         yield len(buffer) + 1
@@ -230,11 +239,15 @@ def _parse_headers(head: bytes) -> Headers:
 
 
 def _find_body_length(headers: Headers, default: int) -> int:
-    if (coding := headers.get(b"transfer-encoding")) and b"chunked" in coding.lower():
+    coding = headers.get(b"transfer-encoding")
+    if coding and b"chunked" in coding.lower():
         return _CHUNKED
-    if (value := headers.get(b"content-length")) is None:
+
+    value = headers.get(b"content-length")
+    if value is None:
         return default
-    if not (digits := value.partition(b",")[0].rstrip()).isdigit():
+    digits = value.partition(b",")[0].rstrip()  # The length may be repeated, as in "42, 42".
+    if not digits.isdigit():
         raise UndecodableError(_MALFORMED)
     return int(digits)
 
@@ -261,16 +274,19 @@ def _peek_body(
 def _pass_chunks(buffer: bytearray, offset: int, consume: Callable[[int], None]) -> Reader:
     """Forward or drop `offset` bytes, and the chunked body that follows them."""
     while True:
-        if not (line := _CHUNK_SIZE.match(buffer, offset)):
+        line = _CHUNK_SIZE.match(buffer, offset)
+        if not line:  # The line with the next chunk's size is incomplete.
             consume(offset)
             if not _CHUNK_SIZE_START.fullmatch(buffer):
                 raise UndecodableError(_MALFORMED)
             offset = 0
             yield len(buffer) + 1
         elif size := int(line[1], 16):
-            offset = line.end() + size + 2
+            offset = line.end() + size + 2  # The chunk ends with CRLF.
         else:
             break
+
+    # The last chunk has the size 0. Trailers may follow it, and then an empty line.
     searched = line.end() - 1
     while not (end := _EMPTY_LINE.search(buffer, searched)):
         consume(offset)

@@ -116,6 +116,7 @@ class Http2Decoder(Decoder):
     def detect(from_client: bytes, from_server: bytes) -> bool | None:
         """Recognize the client's preface, or the SETTINGS frame that a server may send earlier."""
         data = from_client or from_server
+        # The header of SETTINGS has a length below 256, the type 4, no flags and the stream 0.
         expected = _PREFACE if from_client else b"\0\0" + data[2:3] + b"\4\0\0\0\0\0"
         if not expected.startswith(data[: len(expected)]):
             return False
@@ -129,6 +130,7 @@ class Http2Decoder(Decoder):
                 raise UndecodableError(_MALFORMED)
             yield len(client.buffer) + 1
         client.forward(len(_PREFACE))
+
         while len(self._unanswered) + len(self._answered) + len(self._unsent) < MAX_TABLE_SIZE:
             frame = yield from _peek_frame(client.buffer, self._client_table)
             if frame.type == _HEADERS and frame.stream_id > self._last_stream_id:
@@ -192,6 +194,7 @@ class Http2Decoder(Decoder):
         }
         block = _encode_literals((name.encode(), value.encode()) for name, value in headers.items())
         response = _InjectedFrame(_HEADERS, _END_HEADERS | _END_STREAM, stream_id, block)
+
         names = dict(frame.fields)
         if frame.ends_stream or (b"content-length" in names and b"expect" not in names):
             self._rejected[stream_id] = response
@@ -200,6 +203,7 @@ class Http2Decoder(Decoder):
             self._send_to_client(response, _InjectedFrame(_RST_STREAM, 0, stream_id, _NO_ERROR))
 
     def _discard_client_frame(self, frame: _Frame) -> None:
+        """Drop a rejected stream's frame, and refund its window. Respond after the last frame."""
         self.client.drop(frame.size)
         response = self._rejected[frame.stream_id]
         if frame.type == _DATA and frame.size > _FRAME_HEADER.size:
@@ -264,7 +268,10 @@ def _find_status(frame: _Frame) -> str | None:
     if code := headers.get(b"grpc-status"):
         return f"grpc-status {int(code)}" if int(code) else ""
     status = str(int(headers.get(b":status", b"200")))
-    return None if status[0] == "1" or (_is_grpc(headers) and not frame.ends_stream) else status
+    is_interim = status.startswith("1")
+    if is_interim or (_is_grpc(headers) and not frame.ends_stream):
+        return None
+    return status
 
 
 def _peek_frame(buffer: bytearray, table: hpack.Decoder) -> Generator[int, None, _Frame]:
@@ -306,6 +313,7 @@ def _parse_frame_header(buffer: bytearray, offset: int) -> _Frame:
 
 
 def _encode_without_table(frame: _Frame) -> bytes:
+    """Encode a frame's headers as literals, which do not depend on HPACK's dynamic table."""
     block = _encode_table_size(0) + _encode_literals(frame.fields)
     frame_type = _HEADERS
     flags = frame.flags & _END_STREAM
@@ -313,7 +321,8 @@ def _encode_without_table(frame: _Frame) -> bytes:
     while block:
         payload = block[:_MAX_PAYLOAD_BYTES]
         block = block[_MAX_PAYLOAD_BYTES:]
-        flags |= 0 if block else _END_HEADERS
+        if not block:
+            flags |= _END_HEADERS
         output += _InjectedFrame(frame_type, flags, frame.stream_id, payload).encode()
         frame_type = _CONTINUATION
         flags = 0

@@ -51,8 +51,9 @@ _GRAPHQL_BODY = msgspec.json.Decoder(_GraphqlCall | list[_GraphqlCall])
 def describe_request(method: str, target: str, headers: Headers, json_body: bytes = b"") -> Request:
     """Label a request by its method and path, and by its AWS or GraphQL operation if it has one."""
     path, _, query = target.partition("?")
-    if path[:1] != "/":
+    if not path.startswith("/"):
         path = _ORIGIN.sub("", path) or "/"
+
     label = f"{method} {mask_identifiers(path)}"
     is_read = method in _READ_METHODS
     if aws_target := headers.get(b"x-amz-target"):
@@ -60,6 +61,7 @@ def describe_request(method: str, target: str, headers: Headers, json_body: byte
     elif (query or json_body) and (operations := find_graphql_operations(query, json_body)):
         label += " " + ", ".join(dict.fromkeys(operations))[:MAX_LABEL_LENGTH]
         is_read = is_read or all(operation.startswith("query ") for operation in operations)
+
     is_repeatable = method in _IDEMPOTENT_METHODS or not IDEMPOTENCY_HEADERS.isdisjoint(headers)
     kind = StepKind.READ if is_read else StepKind.WRITE
     return Request(label, kind, STATUS_ERRORS, method, path, is_repeatable)
@@ -84,6 +86,7 @@ def find_graphql_operations(query: str, json_body: bytes) -> list[str]:
             return []
     except (msgspec.DecodeError, ValueError, RecursionError):
         return []
+
     calls = parsed if isinstance(parsed, list) else [parsed]
     labels = [_label_graphql(call.query, call.operation_name) for call in calls]
     return labels if all(labels) else []

@@ -53,6 +53,7 @@ def mask_identifiers(text: str) -> str:
 
 @functools.lru_cache(maxsize=1024)
 def _mask_prefix(text: str) -> str:
+    """Replace the secrets, numbers and random tokens in the start of a label with "*"."""
     if (redacted := redact(text)) != text:  # A partly masked secret could not be found later.
         text = _REDACTED.sub("*", redacted)
     for marker, pattern in _VALUE_FORMS:
@@ -63,6 +64,7 @@ def _mask_prefix(text: str) -> str:
     if not text.islower():
         text = _COMPOUND.sub(_mask_random_token, text)
     text = _WORD_WITH_DIGIT.sub("*", text)[:MAX_LABEL_LENGTH]
+
     text = text.replace("{", "(").replace("}", ")")  # A plan expands braces.
     if text.isprintable():
         return text

@@ -98,7 +98,7 @@ class MongoDecoder(Decoder):
         completed = from_client + _EXAMPLE_HEADER[len(from_client) :]
         if from_server or not _FIRST_HEADER.match(completed):
             return False
-        return len(from_client) >= _HEADER.size or None
+        return True if len(from_client) >= _HEADER.size else None
 
     def read_client(self) -> Reader:
         while True:
@@ -121,9 +121,11 @@ class MongoDecoder(Decoder):
         label = _label_command(message.body)
         kind = _classify_command(name, message)
         if name == _COMMIT:
-            label += f" of {write}" if (write := self.shared.get(transaction)) else ""
+            if write := self.shared.get(transaction):
+                label += f" of {write}"
         elif transaction and kind is StepKind.WRITE:
             kind = StepKind.UNCOMMITTED_WRITE
+
         can_fail = (
             (name in _WRITES or name == _COMMIT)
             and self._topology_version is not None
@@ -177,6 +179,7 @@ class MongoDecoder(Decoder):
             self.server.forward(message.size)
 
     def _start_reply(self, awaited: _AwaitedReply, message: _MongoMessage) -> None:
+        """Report the start of a reply to the observer, with its error code if it has one."""
         request = awaited.request
         body = message.body if message.is_complete else {}
         if "setName" in body:
@@ -184,7 +187,11 @@ class MongoDecoder(Decoder):
         if message.has_more_to_come and request.kind is not StepKind.SETUP:  # An exhaust cursor.
             label = DELIVERY_PREFIX + request.label.partition(" ")[2]
             self._pending[message.id] = _AwaitedReply(Request(label, request.kind))
-        error = (body.get("writeErrors") or [body.get("writeConcernError", body)])[0]
+
+        if write_errors := body.get("writeErrors"):
+            error = write_errors[0]
+        else:
+            error = body.get("writeConcernError", body)
         status = str(error.get("codeName") or error.get("code", ""))
         is_empty = not status and _is_empty(request.kind, body)
         if request.kind is StepKind.UNCOMMITTED_WRITE and not is_empty:
@@ -218,6 +225,7 @@ def _identify_transaction(command: _Document) -> str:
 
 
 def _is_empty(kind: StepKind, reply: _Document) -> bool:
+    """Return whether a reply says that the command found or changed no document."""
     if kind is StepKind.READ and (cursor := reply.get("cursor")):
         return not (cursor.get("firstBatch") or cursor.get("nextBatch"))
     return bool(reply.get("lastErrorObject", reply).get("n") == 0)
@@ -255,20 +263,27 @@ def _demote_hello(original: bytes, body: _Document) -> bytes:
 
 
 def _read_message(buffer: bytearray) -> Generator[int, None, _MongoMessage]:
+    """Wait for a message's prefix, and decode its body, or only the first field of a long body."""
     yield _HEADER.size
     size, message_id, request_id, opcode, flags = _HEADER.unpack_from(buffer)
     if opcode == _OP_COMPRESSED:
         raise UndecodableError("MongoDB traffic is compressed; remove the client's `compressors`")
     if opcode not in (_OP_MSG, _OP_QUERY, _OP_REPLY) or size <= _HEADER.size:
         raise UndecodableError("a MongoDB message is malformed or obsolete")
-    yield (prefix_size := min(size, MAX_PREFIX_BYTES))
+
+    prefix_size = min(size, MAX_PREFIX_BYTES)
+    yield prefix_size
     data = _skip_to_body(bytes(buffer[_HEADER.size : prefix_size]), opcode)
     body_size = int.from_bytes(data[:4], "little")
     body: _Document = {}
-    if is_complete := max(body_size, 4) <= len(data):
+    is_complete = max(body_size, 4) <= len(data)
+    if is_complete:
         body = _load_bson_decoder()(data[:body_size])
     elif field := _FIRST_FIELD.match(data):
-        body = {(field[1] or field[3]).decode(): field[2] and field[2].decode(errors="replace")}
+        string_name, string_value, other_name = field.groups()
+        value = string_value.decode(errors="replace") if string_value else string_value
+        body = {(string_name or other_name).decode(): value}
+
     has_more = opcode == _OP_MSG and bool(flags & _MORE_TO_COME)
     body = body.get("$query", body)
     return _MongoMessage(size, message_id, request_id, has_more, body, is_complete)

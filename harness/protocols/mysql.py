@@ -39,6 +39,7 @@ from weaklink.harness.protocols.sql import (
     parse_statements,
 )
 
+_HEADER_BYTES = 4  # A packet starts with its payload's size in three bytes, and a sequence number.
 _MAX_PAYLOAD = 0xFFFFFF  # A packet of this size is continued by the next.
 _REPLY_PREFIX_BYTES = 24  # This includes the status of any OK packet.
 _OK = 0
@@ -160,24 +161,29 @@ class MysqlDecoder(Decoder):
     def read_client(self) -> Reader:
         """Decode the handshake response, and then the commands."""
         buffer = self.client.buffer
-        yield 8
-        self._negotiate(int.from_bytes(buffer[4:8], "little"))
+        yield _HEADER_BYTES + 4  # The handshake response starts with the client's capabilities.
+        self._negotiate(int.from_bytes(buffer[_HEADER_BYTES : _HEADER_BYTES + 4], "little"))
         self._expect_setup(_Com.CHANGE_USER, self._parse_authentication)
+
         while True:
-            yield 4
+            yield _HEADER_BYTES
             size = int.from_bytes(buffer[:3], "little")
             error = ""
-            if buffer[3] or self._is_sending_file:  # Only packet 0 starts a command.
-                self._is_sending_file &= size > 0
+            sequence = buffer[3]
+            if sequence or self._is_sending_file:  # Only packet 0 starts a command.
+                if size == 0:  # An empty packet ends the file.
+                    self._is_sending_file = False
             else:
-                yield (end := 4 + min(size, MAX_PREFIX_BYTES))
-                error = self._on_command(bytes(buffer[4:end]))
+                end = _HEADER_BYTES + min(size, MAX_PREFIX_BYTES)
+                yield end
+                error = self._on_command(bytes(buffer[_HEADER_BYTES:end]))
+
             consume = self.client.drop if error else self.client.forward
             while (size := int.from_bytes(buffer[:3], "little")) == _MAX_PAYLOAD:
-                consume(4 + size)
-                yield 4
+                consume(_HEADER_BYTES + size)
+                yield _HEADER_BYTES
             sequence = buffer[3]
-            consume(4 + size)
+            consume(_HEADER_BYTES + size)
             if error:
                 yield 0
                 self._inject_error(error, sequence + 1)
@@ -185,16 +191,21 @@ class MysqlDecoder(Decoder):
     def read_server(self) -> Reader:
         """Decode the greeting, and then the replies."""
         buffer = self.server.buffer
-        yield (end := 4 + buffer[0])
-        low, high = struct.unpack_from("<H3xH", buffer, buffer.index(0, 5) + 14)
+        end = _HEADER_BYTES + buffer[0]
+        yield end
+        # The two halves of the capabilities are at a fixed distance from the version string's end.
+        version_end = buffer.index(0, _HEADER_BYTES + 1)
+        low, high = struct.unpack_from("<H3xH", buffer, version_end + 14)
         self._capabilities = high << 16 | low
         self.server.forward(end)
+
         while True:
-            yield 4
-            end = 4 + int.from_bytes(buffer[:3], "little")
+            yield _HEADER_BYTES
+            end = _HEADER_BYTES + int.from_bytes(buffer[:3], "little")
             if not self._pending:  # The server explains why it closes the connection.
                 self.server.forward(end)
                 continue
+
             command = self._pending[0]
             if command.replacement is None:
                 yield from self._forward_reply(command.parse())
@@ -259,9 +270,11 @@ class MysqlDecoder(Decoder):
         self._pending.append(_PendingCommand(parse, request))
 
     def _find_prepared(self, payload: bytes) -> _PreparedStatement:
-        return self._prepared.get(payload[1:5]) or _PreparedStatement(UNKNOWN_STATEMENTS)
+        statement_id = payload[1:5]
+        return self._prepared.get(statement_id) or _PreparedStatement(UNKNOWN_STATEMENTS)
 
     def _on_execute(self, payload: bytes) -> str:
+        """Observe the execution of a prepared statement, and return the error to inject, or ""."""
         prepared = self._find_prepared(payload)
         if error := self._start_request(prepared.statements):
             if not prepared.rejected or self._locate_types(payload, prepared).types:
@@ -284,7 +297,8 @@ class MysqlDecoder(Decoder):
             request.errors = ()
 
         error = self.observer.on_request(request)
-        session.is_demoted |= error == READ_ONLY
+        if error == READ_ONLY:
+            session.is_demoted = True
         if session.is_demoted:
             if statements and session.resolve(statements[0]).needs_primary:
                 error = READ_ONLY
@@ -327,18 +341,24 @@ class MysqlDecoder(Decoder):
         if size >= _MAX_PAYLOAD:  # All later packets of the command would have to be split again.
             self.observer.close()
             return
+
         buffer[:3] = size.to_bytes(3, "little")
-        buffer[4 + place.flag_offset] |= place.flag
-        buffer[4 + place.offset : 4 + place.offset] = types
+        buffer[_HEADER_BYTES + place.flag_offset] |= place.flag
+        buffer[_HEADER_BYTES + place.offset : _HEADER_BYTES + place.offset] = types
 
     def _locate_types(self, payload: bytes, prepared: _PreparedStatement) -> _ParameterTypes:
+        """Find the parameter types in an execution's payload, or the place where they belong."""
         count = prepared.parameter_count
-        offset = 10
-        if has_names := bool(count and self._capabilities & _QUERY_ATTRIBUTES):
+        offset = 10  # After the command, the statement's ID, the flags and the iteration count.
+        has_names = bool(count and self._capabilities & _QUERY_ATTRIBUTES)
+        if has_names:
             count, offset = _read_integer(payload, offset)
         offset += (count + 7) // 8  # The bitmap of NULLs.
-        is_bulk = payload[0] == _Com.STMT_BULK_EXECUTE
-        place = _ParameterTypes(5, 128, 7) if is_bulk else _ParameterTypes(offset, 1, offset + 1)
+        if payload[0] == _Com.STMT_BULK_EXECUTE:
+            place = _ParameterTypes(flag_offset=5, flag=128, offset=7)
+        else:
+            place = _ParameterTypes(flag_offset=offset, flag=1, offset=offset + 1)
+
         if count and payload[place.flag_offset] & place.flag:
             end = place.offset
             for _ in range(count):
@@ -349,21 +369,23 @@ class MysqlDecoder(Decoder):
     # Replies
 
     def _forward_reply(self, parser: _ReplyParser) -> Reader:
+        """Forward the packets of one reply, which ends when `parser` returns or at an error."""
         buffer = self.server.buffer
         start = 0
         is_continued = False
         next(parser)
         while True:
             size = int.from_bytes(buffer[start : start + 3], "little")
-            end = start + 4 + min(size, _REPLY_PREFIX_BYTES)
+            end = start + _HEADER_BYTES + min(size, _REPLY_PREFIX_BYTES)
             if len(buffer) < end:
-                needed = end - start if len(buffer) >= start + 4 else 4
+                needed = end - start if len(buffer) >= start + _HEADER_BYTES else _HEADER_BYTES
                 self.server.forward(start)
                 start = 0
                 yield needed
                 continue
-            packet = buffer[start + 4 : end]
-            start += 4 + size
+
+            packet = buffer[start + _HEADER_BYTES : end]
+            start += _HEADER_BYTES + size
             if size == _MAX_PAYLOAD:
                 packet[0] = 0  # A row this long can start like an EOF packet.
             try:
@@ -379,9 +401,10 @@ class MysqlDecoder(Decoder):
         self.server.forward(start)
 
     def _on_error(self, packet: bytearray) -> None:
-        for statement in self._pending[0].statements[-1:]:
-            self._session.discount_write(statement)
-        if packet[:3] == _ERROR_PACKETS[DEADLOCK][:3] and len(self._pending) == 1:
+        if statements := self._pending[0].statements:
+            self._session.discount_write(statements[-1])
+        is_deadlock = packet[:3] == _ERROR_PACKETS[DEADLOCK][:3]  # The type and the error number.
+        if is_deadlock and len(self._pending) == 1:
             self._session.synchronize(is_in_transaction=False)
         self._report_reply(str(int.from_bytes(packet[1:3], "little")))
 
@@ -389,8 +412,9 @@ class MysqlDecoder(Decoder):
         yield
 
     def _parse_authentication(self) -> _ReplyParser:
-        while (packet := (yield))[0] != _OK:
-            pass
+        packet = yield
+        while packet[0] != _OK:
+            packet = yield
         self._read_status(packet)
 
     def _parse_list(self) -> _ReplyParser:
@@ -434,11 +458,17 @@ class MysqlDecoder(Decoder):
     def _parse_result_set(self, header: bytearray) -> Generator[None, bytearray, tuple[int, bool]]:
         """Return the status after a result set, and whether the set is empty."""
         columns, offset = _read_integer(header, 0)
-        for _ in range(0 if header[offset:] == b"\0" else columns):  # The client may cache them.
-            yield
-        if not self._capabilities & _DEPRECATE_EOF and (packet := (yield))[3] & _HAS_CURSOR:
-            return self._read_status(packet), False
-        if has_rows := (packet := (yield))[0] != _EOF:
+        if header[offset:] != b"\0":  # Otherwise the client has cached the column definitions.
+            for _ in range(columns):
+                yield
+        if not self._capabilities & _DEPRECATE_EOF:
+            packet = yield  # The EOF packet after the columns.
+            if packet[3] & _HAS_CURSOR:
+                return self._read_status(packet), False
+
+        packet = yield
+        has_rows = packet[0] != _EOF
+        if has_rows:
             self._report_reply()
         while packet[0] != _EOF:
             packet = yield
@@ -448,8 +478,13 @@ class MysqlDecoder(Decoder):
     def _read_status(self, packet: bytearray) -> int:
         """Return the status flags of an OK or EOF packet, and update the session from them."""
         is_eof = packet[0] == _EOF and len(packet) == 5
-        offset = 3 if is_eof else _read_integer(packet, _read_integer(packet, 1)[1])[1]
+        if is_eof:
+            offset = 3  # After the type and the number of warnings.
+        else:
+            _affected_rows, offset = _read_integer(packet, 1)
+            _last_insert_id, offset = _read_integer(packet, offset)
         status = int.from_bytes(packet[offset : offset + 2], "little")
+
         self._quoting = (
             Quoting.MYSQL_WITHOUT_BACKSLASHES if status & _NO_BACKSLASHES else Quoting.MYSQL
         )

@@ -78,7 +78,9 @@ class NatsDecoder(Decoder):
     @staticmethod
     def detect(from_client: bytes, from_server: bytes) -> bool | None:
         data, greeting = (from_server, b"INFO {") if from_server else (from_client, b"CONNECT {")
-        return data.startswith(greeting) or (None if greeting.startswith(data) else False)
+        if data.startswith(greeting):
+            return True
+        return None if greeting.startswith(data) else False
 
     def read_client(self) -> Reader:
         while True:
@@ -104,7 +106,8 @@ class NatsDecoder(Decoder):
             if verb in (b"MSG", b"HMSG"):
                 del arguments[1]  # The subscription's ID.
                 message = _parse_message(arguments, size, has_headers=verb == b"HMSG")
-                yield (end := min(size + len("NATS/1.0 404"), message.payload_start))
+                end = min(size + len("NATS/1.0 404"), message.payload_start)
+                yield end
                 status = _STATUS.match(self.server.buffer[size:end])
                 request = self._report_message(message, status[1].decode() if status else "")
                 size = message.end
@@ -117,7 +120,8 @@ class NatsDecoder(Decoder):
 
     def _report_publish(self, message: _MessageLine) -> Reader:
         if message.subject.startswith(_ACK_PREFIX):
-            yield (end := min(message.payload_start + len("+TERM"), message.end))
+            end = min(message.payload_start + len("+TERM"), message.end)
+            yield end
             label = _label_ack(message.subject, self.client.buffer[message.payload_start : end])
             request = Request(label, StepKind.WRITE)
         elif subject := self._received_subjects.pop(message.subject, ""):
@@ -129,6 +133,7 @@ class NatsDecoder(Decoder):
         self.observer.on_request(request)
 
     def _report_message(self, message: _MessageLine, status: str) -> Request | None:
+        """Report a message from the server as a reply or a delivery, and return its request."""
         if status == _HEARTBEAT:
             return None
         if request := self._sent_requests.pop(message.subject, None):
@@ -159,6 +164,7 @@ def _peek_line(stream: Stream) -> Generator[int, None, tuple[bytes, list[bytes],
 
 
 def _parse_message(arguments: list[bytes], line_size: int, *, has_headers: bool) -> _MessageLine:
+    """Parse the arguments `SUBJECT [INBOX] [HEADERS_SIZE] TOTAL_SIZE` of a control line."""
     size = int(arguments.pop())
     headers_size = int(arguments.pop()) if has_headers else 0
     if not 0 <= headers_size <= size or len(arguments) not in (1, 2):
@@ -185,10 +191,12 @@ def _classify(subject: str) -> StepKind:
 
 
 def _label_ack(subject: str, payload: bytearray) -> str:
+    """Label a JetStream acknowledgment by its stream, its consumer and its type."""
     tokens = subject.split(".")
     stream_and_consumer = tokens[4:6] if len(tokens) >= _MIN_LONG_ACK_TOKENS else tokens[2:4]
     label = f"PUB {_mask_subject(_ACK_PREFIX + '.'.join(stream_and_consumer))}"
-    return f"{label} {match[0].decode()}" if (match := _ACK_TYPE.match(payload)) else label
+    ack_type = _ACK_TYPE.match(payload)
+    return f"{label} {ack_type[0].decode()}" if ack_type else label
 
 
 @functools.lru_cache(maxsize=1024)

@@ -44,7 +44,6 @@ from weaklink.harness.protocols.sql import (
 )
 
 _HEADER = struct.Struct("!cI")
-_HEADER = struct.Struct("!cI")
 _NUMERIC_HEADER = struct.Struct("!BI")
 _VERSION_3 = b"\0\3\0"
 _CANCEL_REQUEST = b"\x04\xd2\x16\x2e"
@@ -119,6 +118,7 @@ class PostgresDecoder(Decoder):
     @staticmethod
     def detect(from_client: bytes, from_server: bytes) -> bool | None:
         """Recognize a startup message, or a request for encryption or cancellation."""
+        # Each starts with a 4-byte size below 65,536, and a 4-byte code.
         if from_server or any(from_client[:2]):
             return False
         if len(from_client) < 8:
@@ -130,15 +130,19 @@ class PostgresDecoder(Decoder):
         buffer = self.client.buffer
         is_started = False
         while not is_started:
-            yield 8
-            if (size := int.from_bytes(buffer[:4])) < 8:
+            yield 8  # The size and the protocol version have four bytes each.
+            size = int.from_bytes(buffer[:4])
+            if size < 8:
                 raise UndecodableError(_MALFORMED)
             yield size
             self._is_negotiating = buffer.startswith(_ENCRYPTION_REQUESTS, 4)
-            if is_started := buffer.startswith(_VERSION_3, 4):
-                self.observer.on_request(request := Request("connect", StepKind.SETUP))
+            is_started = buffer.startswith(_VERSION_3, 4)
+            if is_started:
+                request = Request("connect", StepKind.SETUP)
+                self.observer.on_request(request)
                 self._expect(_PendingReply(request))
             self.client.forward(size)
+
         handlers: dict[bytes, _Handler | None] = {
             b"Q": self._on_query,
             b"P": self._on_parse,
@@ -148,6 +152,7 @@ class PostgresDecoder(Decoder):
             b"S": self._on_sync,
             b"F": self._on_function_call,
             **dict.fromkeys((b"c", b"f"), self._on_copy_end),
+            # Describe, Flush, Terminate, CopyData and passwords need no handler.
             **dict.fromkeys((b"D", b"H", b"X", b"d", b"p")),
         }
         yield from _read_messages(self.client, handlers)
@@ -177,6 +182,7 @@ class PostgresDecoder(Decoder):
     # Messages from the client
 
     def _on_query(self, start: int, end: int) -> int:
+        """Report a simple query, and forward it, make it read-only, or replace it with an error."""
         statements = parse_statements(_read_strings(self.client, start, end)[0], self._quoting)
         if start:
             self.client.forward(start)
@@ -184,8 +190,11 @@ class PostgresDecoder(Decoder):
         size = end - start
         request = self._session.describe(statements)
         error = self.observer.on_request(request)
-        self._session.is_demoted |= error == READ_ONLY
+        if error == READ_ONLY:
+            self._session.is_demoted = True
+
         if error in _ERROR_FIELDS:
+            # Closing a missing cursor fails. `_on_error` turns that into the injected error.
             sql = b'CLOSE "Weaklink injects %b"\0' % error.encode()
             if _ends_transaction(statements[0]):
                 sql = b"ROLLBACK;" + sql
@@ -215,7 +224,8 @@ class PostgresDecoder(Decoder):
         _store(self._portals, portal, statements)
         self._unstarted_portal = portal
         if self._session.is_demoted and self._check_demoted_request(statements):
-            self.client.forward(forwarded := start)
+            self.client.forward(start)
+            forwarded = start
             self._execute_hidden(_SET_READ_ONLY)
         else:
             forwarded = self._query_isolation(start)
@@ -247,7 +257,9 @@ class PostgresDecoder(Decoder):
 
     def _on_close(self, start: int, end: int) -> None:
         target = _read_strings(self.client, start, end)[0]
-        (self._statements if target.startswith(b"S") else self._portals).pop(target[1:], None)
+        # The name follows "S" for a prepared statement, or "P" for a portal.
+        table = self._statements if target.startswith(b"S") else self._portals
+        table.pop(target[1:], None)
         self._expect(_ACKNOWLEDGMENT)
 
     def _on_sync(self, start: int, end: int) -> None:
@@ -326,26 +338,30 @@ class PostgresDecoder(Decoder):
         return self._end_replies(end) if self._replying and not self._pending else 0
 
     def _on_row(self, start: int, end: int) -> int:
+        """Handle a DataRow, and skip the rows after it. See `_Handler` for the result."""
         reply = self._pending[0]
         buffer = self.server.buffer
-        if reply.is_hidden:
+        if reply.is_hidden:  # The answer to the decoder's own query for the isolation level.
             if self._session.default_isolation:  # Otherwise, the client has changed it meanwhile.
                 level = buffer[start:end].decode("latin-1")
                 self._session.default_isolation = Isolation.find(level.upper())
             return self._hide(start, end)
+
         if reply.request:
             prefix_end = min(end, start + MAX_PREFIX_BYTES)
-            self._has_null_row = bool(_NULL_ROW.fullmatch(buffer, start + 5, prefix_end))
+            self._has_null_row = bool(_NULL_ROW.fullmatch(buffer, start + _HEADER.size, prefix_end))
             if self._has_null_row:
                 return 0
             self._report_reply()
         return end - skip_rows(buffer, end)
 
     def _on_completion(self, start: int, end: int) -> int:
+        """Handle the end of a statement's result. See `_Handler` for the arguments and result."""
         if self._pending[0].is_hidden:
             return self._on_acknowledgment(start, end)
+
         reply = self._pending[0]
-        tag = self.server.buffer[start + 5 : end]
+        tag = self.server.buffer[start + _HEADER.size : end]
         is_empty = tag.endswith(b" 0\0") or (self._has_null_row and tag == b"SELECT 1\0")
         self._has_null_row = False
         if reply.completed < len(reply.statements):
@@ -355,6 +371,7 @@ class PostgresDecoder(Decoder):
                 self._session.discount_write(statement)
             elif reply.request and statement.kind is StepKind.SETUP and tag != b"COMMIT\0":
                 is_empty = reply.request.kind is not StepKind.SETUP  # The other statements decide.
+
         if not is_empty or reply.completed == len(reply.statements):
             self._report_reply(is_empty=is_empty)
         if not reply.ends_with_ready:
@@ -362,12 +379,14 @@ class PostgresDecoder(Decoder):
         return 0 if self._pending else self._end_replies(end)
 
     def _on_error(self, start: int, end: int) -> int:
-        fields = self.server.buffer[start + 5 : end]
+        """Report an ErrorResponse, or hide or replace it if the decoder itself provoked it."""
+        fields = self.server.buffer[start + _HEADER.size : end]
         pending = self._pending
         while pending and (pending[0] is _ACKNOWLEDGMENT or pending[0] is _HIDDEN):
             pending.popleft()
         if not pending:
             return 0
+
         if pending[0] is _HIDDEN_SYNC and b"FATAL\0" not in fields:
             return self._hide(start, end)
         if not pending[0].request and (injected := _MISSING_PORTAL.search(fields)):
@@ -375,6 +394,7 @@ class PostgresDecoder(Decoder):
             self._hide(start, end)
             self.server.inject(_encode(b"E", body))
             return end
+
         code = _SQLSTATE.search(fields)
         self._report_reply(code[1].decode() if code else "error")
         return 0 if pending[-1].ends_with_ready else self._end_replies(end)
@@ -386,7 +406,7 @@ class PostgresDecoder(Decoder):
         if self._pending.popleft().is_hidden:
             return self._hide(start, end)
         if not self._pending:
-            status = self.server.buffer[start + 5 : end]
+            status = self.server.buffer[start + _HEADER.size : end]
             self._is_idle = status == b"I"
             self._session.synchronize(is_in_transaction=status != b"I", is_aborted=status == b"E")
         return self._end_replies(end)
@@ -450,7 +470,8 @@ def _may_escape_read_only(statements: Sequence[SqlStatement]) -> bool:
         if statement.verb in ("CALL", "DO"):  # A procedure can commit, and continue.
             return True
         if statement.verb in ("BEGIN", "START", "SET"):
-            is_read_only &= "READ WRITE" not in statement.text and "READ_ONLY" not in statement.text
+            if "READ WRITE" in statement.text or "READ_ONLY" in statement.text:
+                is_read_only = False
         elif _ends_transaction(statement) or statement.verb in ("PREPARE", "RELEASE", "RESET"):
             is_read_only = False
         if not is_read_only and _depends_on_read_only(statement):
@@ -470,9 +491,10 @@ def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) ->
             if length < 4 or kind not in handlers:
                 raise UndecodableError(_MALFORMED)
             handler = handlers[kind]
-            end = start + 1 + length
+            end = start + 1 + length  # The length does not include the type byte.
             if not handler or available > length or available >= MAX_PREFIX_BYTES:
-                start = end - ((handler and handler(start, end)) or 0)
+                removed = handler(start, end) if handler else None
+                start = end - removed if removed else end
                 continue
             needed = min(1 + length, MAX_PREFIX_BYTES)
         if start:
@@ -483,7 +505,9 @@ def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) ->
 
 def _read_strings(stream: Stream, start: int, end: int) -> list[bytes]:
     """Return up to two strings from the start of a message, and the rest of its prefix."""
-    return bytes(stream.buffer[start + 5 : min(end, start + MAX_PREFIX_BYTES)]).split(b"\0", 2)
+    return bytes(stream.buffer[start + _HEADER.size : min(end, start + MAX_PREFIX_BYTES)]).split(
+        b"\0", 2
+    )
 
 
 def _store(

@@ -165,6 +165,7 @@ class RedisDecoder(Decoder):
         self._check_decodable(name, head.words)
         command = describe_command(name, head.words, self.shared)
         pending = _PendingCommand(name, None, len(head.words) + head.remaining - 1)
+
         transaction = self._transaction
         persistent = self.observer.persistent_error
         if request := self._make_request(command, pending):
@@ -173,12 +174,15 @@ class RedisDecoder(Decoder):
             error = persistent if persistent in command.errors else ""
         pending.request = None if error else request
         self._pending.append(pending)
+
         if READ_ONLY in (error, persistent):
-            self._is_read_only |= error == READ_ONLY or command.kind is StepKind.WRITE
-        if self._is_read_only and READ_ONLY in command.errors:
-            error = error or READ_ONLY
+            if error == READ_ONLY or command.kind is StepKind.WRITE:
+                self._is_read_only = True
+        if not error and self._is_read_only and READ_ONLY in command.errors:
+            error = READ_ONLY
         if not error and (not self._is_read_only or name in SAME_ON_REPLICA):
             return True
+
         if name in SCRIPTS and error == READ_ONLY:
             self._forbid_script_writes(name, head)
             return True
@@ -190,6 +194,7 @@ class RedisDecoder(Decoder):
             pending.replacement = transaction.abort(self._pending, error)
         else:
             transaction.refuse(pending, error)
+        # Send a substitute, so that the server's reply marks where the replacement belongs.
         self.client.inject(_DISCARD if name == b"EXEC" else _UNKNOWN_COMMAND)
         return False
 
@@ -204,12 +209,15 @@ class RedisDecoder(Decoder):
             raise UndecodableError("a Redis pipeline is too long")
 
     def _make_request(self, command: RedisCommand, pending: _PendingCommand) -> Request | None:
+        """Return a command's request, or None if it is part of a transaction that is still open."""
         name = pending.name
         if name == b"MULTI":
             self._transaction = self._transaction or _Transaction()
         elif name in (b"DISCARD", b"RESET"):
             self._transaction = None
-        if not (transaction := self._transaction):
+
+        transaction = self._transaction
+        if not transaction:
             return Request(*command)
         transaction.add(command, pending)
         if name != b"EXEC":
@@ -233,11 +241,13 @@ class RedisDecoder(Decoder):
         while True:
             yield 1
             line_end = yield from _read_line(buffer, 0)
+
             request = None
             is_subscribing = self._pending and self._pending[0].name in SUBSCRIPTIONS
             is_array_pushed = self._arrays_are_pushed or is_subscribing
             if buffer[0] == _PUSH or (buffer[0] == _ARRAY and is_array_pushed):
-                request = self._start_push((yield from _read_array_head(buffer)).words)
+                head = yield from _read_array_head(buffer)
+                request = self._start_push(head.words)
             elif self._pending and self._pending[0].replacement is not None:
                 server.drop(line_end)
                 if replacement := self._pending.popleft().replacement:
@@ -247,6 +257,7 @@ class RedisDecoder(Decoder):
                 continue
             elif self._pending:
                 request = self._start_reply()
+
             edit = self._translate_script_error if self._is_read_only else None
             yield from _pass_values(buffer, 0, 1, server.forward, edit)
             if request:
@@ -254,6 +265,7 @@ class RedisDecoder(Decoder):
                 self.observer.on_reply_end(request)
 
     def _start_reply(self) -> Request | None:
+        """Report the reply to the oldest pending command, and return its request, if it has one."""
         pending = self._pending.popleft()
         buffer = self.server.buffer
         if pending.name == b"RESET" and buffer[0] != _ERROR:
@@ -266,11 +278,13 @@ class RedisDecoder(Decoder):
                 # separate step, this reply gets its faults without diverting those of the others.
                 request.label = f"{request.label} returning nil"
                 is_empty = False
-            status = code[1].decode() if (code := _ERROR_CODE.match(buffer)) else ""
+            code = _ERROR_CODE.match(buffer)
+            status = code[1].decode() if code else ""
             self.observer.on_reply(request, status=status, is_empty=is_empty)
         return request
 
     def _start_push(self, words: list[bytes]) -> Request | None:
+        """Handle a pushed message, and return the request that it delivers or answers, if any."""
         name = words[0].upper()
         is_array = self.server.buffer[0] == _ARRAY
         if name in (b"MESSAGE", b"PMESSAGE", b"SMESSAGE"):
@@ -280,13 +294,19 @@ class RedisDecoder(Decoder):
             return delivery
         if name not in SUBSCRIPTIONS:  # The reply to PING, or the invalidation of a cached key.
             return self._start_reply() if is_array else None
+
+        # The group is b"" for channels, b"P" for patterns, and b"S" for sharded channels.
         group = name.removesuffix(b"SUBSCRIBE").removesuffix(b"UN")
-        counts = self._subscriptions  # The server reports the sum of channels and patterns.
-        others = 0 if group == b"S" else counts.get(b"" if group else b"P", 0)
+        counts = self._subscriptions
+        others = 0
+        if group != b"S":  # The server reports the sum of channels and patterns.
+            others = counts.get(b"" if group else b"P", 0)
         counts[group] = int(words[2]) - others
         self._arrays_are_pushed = is_array and any(counts.values())
-        if not self._pending or (pending := self._pending[0]).name != name:
+
+        if not self._pending or self._pending[0].name != name:
             return None
+        pending = self._pending[0]
         pending.arguments -= 1  # Without arguments, UNSUBSCRIBE ends all subscriptions.
         is_last = pending.arguments == 0 or (pending.arguments < 0 and not counts[group])
         return self._start_reply() if is_last else None
@@ -318,11 +338,15 @@ def _read_array_head(buffer: bytearray) -> Generator[int, None, _ArrayHead]:
     remaining = int(buffer[1:offset])
     words = []
     while remaining > 0 and offset < MAX_PREFIX_BYTES:
-        end = buffer.find(b"\n", offset) + 1 or (yield from _read_line(buffer, offset))
+        end = buffer.find(b"\n", offset) + 1
+        if not end:
+            end = yield from _read_line(buffer, offset)
+
         tag = buffer[offset]
         word = buffer[offset + 1 : end - 2]
         if tag in _STRINGS and (size := int(word)) >= 0:
-            if len(buffer) < (needed := min(end + size + 2, MAX_PREFIX_BYTES)):
+            needed = min(end + size + 2, MAX_PREFIX_BYTES)  # The string ends with CRLF.
+            if len(buffer) < needed:
                 yield needed
             word = buffer[end : min(end + size, needed)]
             end += size + 2
@@ -330,7 +354,7 @@ def _read_array_head(buffer: bytearray) -> Generator[int, None, _ArrayHead]:
             break
         words.append(bytes(word))
         offset = end
-        remaining = remaining - 1
+        remaining -= 1
     return _ArrayHead(words, offset, remaining)
 
 

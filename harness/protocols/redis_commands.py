@@ -69,7 +69,9 @@ def describe_command(name: bytes, words: Sequence[bytes], shared: SharedTable) -
         return _describe_script(shared, name, *words[1:])
     if name == b"SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
         _remember_script(shared, words[2])
-    position = _KEY_POSITIONS.get(name, 1 if b"." in name else 0)  # A module's, like JSON.SET.
+
+    is_module_command = b"." in name  # Such as JSON.SET.
+    position = _KEY_POSITIONS.get(name, 1 if is_module_command else 0)  # 0 means unknown.
     if name.startswith(b"XREAD"):
         position = next((i + 1 for i, word in enumerate(words) if word.upper() == b"STREAMS"), 0)
     key = words[position] if 0 < position < len(words) else b""

@@ -73,7 +73,8 @@ class SmtpDecoder(Decoder):
             if command:
                 yield from self._read_message(is_rejected=command.is_replaced)
             else:
-                self._forward_command((yield from _peek_line(client)))
+                line = yield from _peek_line(client)
+                self._forward_command(line)
 
     def _forward_command(self, line: bytes) -> None:
         verb, *arguments = line.upper().split() or [b""]
@@ -93,13 +94,21 @@ class SmtpDecoder(Decoder):
         self.client.forward(size)
 
     def _read_message(self, *, is_rejected: bool) -> Reader:
+        """Forward the mail that follows DATA, or drop it and answer with an error."""
         client = self.client
         tail = b"\r\n"
         consume = client.drop if is_rejected else client.forward
-        while (start := (window := tail + client.buffer).find(_TERMINATOR)) < 0:
+
+        while True:
+            window = tail + client.buffer  # The terminator may span two reads.
+            start = window.find(_TERMINATOR)
+            if start >= 0:
+                break
             tail = window[-len(_TERMINATOR) :]
             consume(len(client.buffer))
             yield 1
+
+        # Hold back the last byte, so that the write is reported before the server can accept it.
         consume(start + len(_TERMINATOR) - len(tail) - 1)
         if is_rejected:
             self.server.inject(_LOCAL_ERROR)
@@ -116,14 +125,16 @@ class SmtpDecoder(Decoder):
         server = self.server
         while True:
             line = yield from _peek_line(server)
-            if not (code := line[:3]).isdigit():
+            code = line[:3]
+            if not code.isdigit():
                 raise UndecodableError("an SMTP reply has no code")
             command = self._pending.popleft() if self._pending else _Command()
             if command.request:
                 self.observer.on_reply(command.request, status=code.decode())
+
             consume = server.drop if command.is_replaced else server.forward
             consume(len(line))
-            while line[3:4] == b"-":
+            while line[3:4] == b"-":  # The reply continues on the next line.
                 line = yield from _peek_line(server)
                 consume(len(line))
             self._finish_command(command, code)

@@ -180,7 +180,7 @@ def parse_statements(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
 def _parse(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
     text = _compile_lexer(quoting).sub(_replace_token, sql.decode(errors="replace"))
     text = _LONG_NUMBER.sub("9", text)  # Statements that differ in IDs share a cache entry.
-    return (_split if len(text) > _MAX_CACHED_BYTES else _split_cached)(text)
+    return _split(text) if len(text) > _MAX_CACHED_BYTES else _split_cached(text)
 
 
 def _split(text: str) -> tuple[SqlStatement, ...]:
@@ -214,9 +214,12 @@ def _compile_lexer(quoting: Quoting) -> re.Pattern[str]:
 
 
 def _replace_token(token: re.Match[str]) -> str:
-    if (name := token["name"]) is not None:  # It keeps one quote, to differ from a keyword.
+    """Normalize a quoted name, and replace a string with "?" and a comment with a space."""
+    name = token["name"]
+    if name is not None:  # It keeps one quote, to differ from a keyword.
         return '"' + (name if name.isidentifier() else re.sub(r"\W", "_", name))
-    if (text := token[0])[0] not in "'\"$":
+    text = token[0]
+    if text[0] not in "'\"$":
         return " "
     return f" ?{text[1:-1]} " if _SETTING_STRING.fullmatch(text) else " ? "
 
@@ -227,6 +230,7 @@ def _describe_statement(sql: str) -> SqlStatement:
     assert start is not None
     verb = mask_identifiers(start[1]).upper() or "SQL"
     label, kind = _label_statement(verb, sql)
+
     text = sql.upper()
     action = label.partition(" ")[0]
     modifies = action in _PREPOSITIONS
@@ -236,11 +240,13 @@ def _describe_statement(sql: str) -> SqlStatement:
         locks_rows = modifies or (kind is StepKind.READ and bool(_LOCKING_CLAUSE.search(text)))
     takes_locks = modifies or locks_rows or bool(_EXPLICIT_LOCK.match(text))
     is_ddl = verb in _DDL_VERBS and " TEMPORARY " not in text
+
     change = _SESSION_CHANGE.match(text)
     targets = text if takes_locks or is_ddl or verb == "LOAD" else ""
     if modifies and (write := _WRITE.search(text)):
         targets = write[3]
     temporary = _TEMPORARY_TABLE.match(text) if "TEMP" in text else None
+
     return SqlStatement(
         verb,
         label,
@@ -262,16 +268,21 @@ def _describe_statement(sql: str) -> SqlStatement:
 def _label_statement(verb: str, sql: str) -> tuple[str, StepKind]:
     """Label a statement by its verb and table. A function call may write, so it counts as one."""
     if (verb in _PREPOSITIONS or verb == "WITH") and (write := _WRITE.search(sql)):
-        action = write[1].upper()
-        return f"{action}{_PREPOSITIONS[action]} {_mask_name(write[3])}", StepKind.WRITE
+        keyword, table = write.group(1, 3)
+        action = keyword.upper()
+        return f"{action}{_PREPOSITIONS[action]} {_mask_name(table)}", StepKind.WRITE
+
     if verb in ("SELECT", "WITH"):
         source = next((match for match in _SOURCE.finditer(sql) if match[1]), None)
-        if source and not source[2]:
-            return f"SELECT FROM {_mask_name(source[1])}", StepKind.READ
+        if source:
+            table, call_parenthesis = source.group(1, 2)
+            if not call_parenthesis:
+                return f"SELECT FROM {_mask_name(table)}", StepKind.READ
         if function := source or _FUNCTION.match(sql):
             name = _mask_name(function[1])
             kind = StepKind.SETUP if _SETUP_FUNCTION.search(name) else StepKind.WRITE
             return f"SELECT {name}()", kind
+
     if two_phase := _TWO_PHASE_COMMIT.match(sql):
         return two_phase[0].upper(), StepKind.WRITE
     return verb, StepKind.SETUP if verb in _SETUP_VERBS else StepKind.WRITE
@@ -353,6 +364,7 @@ class SqlSession:
             self._transaction = None
 
     def _list_errors(self, statement: SqlStatement) -> Sequence[str]:
+        """Return the errors with which a real server could reject this statement now."""
         transaction = self._transaction or _OpenTransaction()
         if self.is_demoted or transaction.is_aborted or transaction.is_read_only:
             return ()
@@ -382,12 +394,13 @@ class SqlSession:
         return has_written and (is_commit or statement.kind is StepKind.READ)
 
     def _apply(self, statement: SqlStatement) -> tuple[str, StepKind]:
+        """Update the session's state for a statement, and return the statement's label and kind."""
         label = statement.label
         kind = statement.kind
         if statement.change and (written := self._apply_change(statement)):
             return f"COMMIT of {written}", StepKind.WRITE
         if self._is_mysql and statement.verb in _DDL_VERBS and " TEMPORARY " not in statement.text:
-            self._end_transaction()
+            self._end_transaction()  # MySQL commits implicitly.
         elif kind is not StepKind.SETUP and (self._transaction or not self.autocommits):
             transaction = self._transaction = self._transaction or _OpenTransaction()
             transaction.holds_locks |= statement.can_wait or statement.locks_rows

@@ -58,7 +58,8 @@ class TlsEndpoint:
                 self._session.unwrap()
         output = self._outgoing.read()
         was_closed = self._is_closed
-        self._is_closed |= is_last
+        if is_last:
+            self._is_closed = True
         return b"" if was_closed else output
 
     def _advance(self) -> bytes:
