@@ -220,18 +220,18 @@ class RecipeClient:
     def _resume(self, result: Any, now: Nanos) -> Iterable[Effect]:
         """Send `result` to the `run` generator, and execute it until it waits or returns."""
         assert self._coroutine is not None
-        effects: list[Effect] = []
         self._pending_step = None
         try:
             step = self._coroutine.send(result)
             while isinstance(step, AwaitEvent) and (event := self._take_event(step)) is not None:
                 step = self._coroutine.send(event)
         except StopIteration as stop:
-            return [*effects, *self._complete(stop.value)]
+            return list(self._complete(stop.value))
+
         if now >= self._deadline and not isinstance(step, CrashClient):
-            return [*effects, *self._time_out()]
+            return list(self._time_out())
         self._pending_step = step
-        return [*effects, *self._start_step(step, now)]
+        return list(self._start_step(step, now))
 
     def _start_step(self, step: RecipeStep, now: Nanos) -> Iterable[Effect]:
         """Begin a step that the `run` generator has yielded, and return the resulting effects."""

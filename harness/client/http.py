@@ -73,6 +73,7 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
         }
     elif isinstance(request.text, str):
         body["content"] = render_text(request.text, placeholders).encode()
+
     headers = {name: render_text(text, placeholders) for name, text in request.headers.items()}
     url = render_url(getattr(request, request.method), placeholders)
     return {"method": request.method.upper(), "url": url, "headers": headers, **body}
@@ -159,14 +160,14 @@ class HttpTemplateClient:
         response = await send_in_order(requests, send)
         if op.f == "dequeue" and response.raw.status_code == NO_CONTENT:
             return ok(op, None, node=response.node.name)
+
         returns_value = last.value_path or op.f in READ_OPERATIONS | TAKE_OPERATIONS
         if op.f in ("dequeue", "drain") and response.raw.is_redirect and not last.value_path:
             raise IndeterminateError("unconfirmed", "the response is a redirect, not a value")
-        value = (
-            _extract_value(last, last.value_path, placeholders, response)
-            if returns_value or response.not_found
-            else op.value
-        )
+        if returns_value or response.not_found:
+            value = _extract_value(last, last.value_path, placeholders, response)
+        else:
+            value = op.value
         if last.value_path:
             raise_if_rejected(op, value)
         return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
@@ -219,6 +220,7 @@ class HttpTemplateClient:
         if template.node:
             node = self._factory.resolve_node(template.node) or node
             request["url"] = f"{node.http_url}{path}"
+
         for _ in range(MAX_REDIRECTS + 1):
             try:
                 response, parsed = await session.send(self._http, template, request)
@@ -226,6 +228,7 @@ class HttpTemplateClient:
                 raise DefiniteFailureError("unavailable", format_client_error(error)) from error
             except httpx.HTTPError as error:
                 raise ConnectionError(format_client_error(error)) from error
+
             status = response.status_code
             if INJECTED_RESPONSE_HEADER in response.headers:  # `ok_on` and the like do not apply.
                 raise DefiniteFailureError("unavailable", f"a fault responded with status {status}")
@@ -233,6 +236,7 @@ class HttpTemplateClient:
             outcome = classify_response(template, parsed, is_success=is_success)
             if outcome:
                 return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
+
             leader = self._redirect_target(response)
             if not leader:
                 break
@@ -244,16 +248,18 @@ class HttpTemplateClient:
             if target.scheme and target.path.strip("/"):
                 path = target._replace(scheme="", netloc="").geturl()
             request["url"] = f"{node.http_url}{path}"
+
         if response.is_redirect and not leader:
             raise IndeterminateError(
                 f"status-{status}",
                 f"redirected to {response.headers.get('location', 'no location')}; request that "
                 "path, or classify the redirect with `ok_on`, `fail_on`, `ok_if` or `fail_if`",
             )
-        is_definite = 300 <= status < 500 and status != 408
-        raise (DefiniteFailureError if is_definite else IndeterminateError)(
-            f"status-{status}", truncate_middle(response.text, 200)
-        )
+        error_code = f"status-{status}"
+        detail = truncate_middle(response.text, 200)
+        if 300 <= status < 500 and status != httpx.codes.REQUEST_TIMEOUT:
+            raise DefiniteFailureError(error_code, detail)
+        raise IndeterminateError(error_code, detail)
 
     def _redirect_target(self, response: httpx.Response) -> str:
         """Return the URL or node that a response redirects to, or "" if there is none to follow."""
@@ -284,6 +290,7 @@ def _extract_value(
         return header
     if response.not_found:
         return None
+
     raw = response.raw
     try:
         return select_path(decode_stored_value(raw.content.strip()), path)
@@ -292,10 +299,11 @@ def _extract_value(
         is_empty = request.get and (
             raw.status_code == NO_CONTENT or raw.headers.get("content-length") == "0"
         )
-        if raw.status_code in request.not_found_on or (
-            is_empty and path == render_text(request.value_path, placeholders)
-        ):
+        if raw.status_code in request.not_found_on:
             return None
+        if is_empty and path == render_text(request.value_path, placeholders):
+            return None
+
         body = truncate_middle(raw.text, 200)
         description = f"{raw.request.method} {raw.request.url.path}: {body!r}"
         message = f"{path!r} is missing from the response to {description}"

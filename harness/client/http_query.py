@@ -83,12 +83,14 @@ async def fetch_pages(
     visited: set[str] = set()
     options = query.next_page if isinstance(query.next_page, NextPage) else None
     counter = _PageCounter(options, path) if options and not options.path else None
+
     async with NodeHttpConnection(node, timeout_s=REQUEST_TIMEOUT_S) as http:
         while request["url"] not in visited:
             visited.add(request["url"])
             raw, page = await session.send(http, query, request)
             if target := _find_slash_redirect(raw):
                 raw, page = await session.send(http, query, {**request, "url": target})
+
             outcome = classify_response(query, page, is_success=raw.is_success)
             is_absent = outcome is None and page.status in NOT_FOUND_STATUSES
             if merged is None and (is_absent or outcome is DeclaredOutcome.NOT_FOUND):
@@ -99,16 +101,20 @@ async def fetch_pages(
                 raise _status_error(raw, page)
             if condition := find_error_condition(query, page, path, is_read=True):
                 return FetchedPages(page, suspected_error=condition)
+
             if counter and merged and counter.is_past_end(page):
                 # A server that ignores the parameter repeats the first page.
-                return FetchedPages(merged, len(visited) > 2 or not find_list(page, path))
+                is_complete = len(visited) > 2 or not find_list(page, path)
+                return FetchedPages(merged, is_complete)
+
             if counter:
                 next_url = counter.advance(raw.url, page)
             else:
                 next_url = _find_next_url(options, raw, page)
             merged = _append_page(merged, page)
             if next_url is None:
-                return FetchedPages(merged, len(visited) > 1 or _is_only_page(query, page))
+                is_complete = len(visited) > 1 or _is_only_page(query, page)
+                return FetchedPages(merged, is_complete)
             request["url"] = next_url.raw_path.decode()  # The advertised host may be unreachable.
     message = f"the pages do not end: {request['url']} was already read"
     raise QueryError(message, QueryFailure.SERVED)

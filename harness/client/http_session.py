@@ -96,21 +96,29 @@ class HttpSession:
         trace_http_request(request)
         if observer := TEMPLATE_OBSERVER.get(None):
             observer(template)
+
         response = await http.send(request)
         register_http_secrets(response)
         trace_http_response(response)
+
         if "set-cookie" in response.headers:
-            cookies = [pair for pair in response.headers.raw if pair[0].lower() == b"set-cookie"]
+            cookies = [
+                (name, value)
+                for name, value in response.headers.raw
+                if name.lower() == b"set-cookie"
+            ]
             received = httpx.Response(200, headers=cookies, request=_on_localhost(request))
             httpx.Cookies(self._jar).extract_cookies(received)
             self._cookie_values = {
                 cookie.name: unquote((cookie.value or "").strip('"')) for cookie in self._jar
             }
+
         body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
         status = response.status_code
         headers = response.headers
         parsed = ServiceResponse(body, is_text, status, headers, cookies=self._cookie_values)
-        self.is_rejected |= self._shows_rejection(template, parsed, find_redirect_path(response))
+        if self._shows_rejection(template, parsed, find_redirect_path(response)):
+            self.is_rejected = True
         return response, parsed
 
     def _add_cookies(self, request: httpx.Request) -> None:
@@ -120,6 +128,7 @@ class HttpSession:
             return
         local = _on_localhost(request)
         httpx.Cookies(self._jar).set_cookie_header(local)
+
         pairs = [pair.strip() for pair in explicit.split(";")] if explicit else []
         names = {pair.partition("=")[0] for pair in pairs}
         stored = filter(None, local.headers.get("cookie", "").split("; "))
@@ -129,6 +138,7 @@ class HttpSession:
     def _shows_rejection(
         self, template: HttpRequest, response: ServiceResponse, redirect: str
     ) -> bool:
+        """Return whether a response means that the server does not accept the session's login."""
         is_refused = response.status in template.fail_on or response.matches_any(template.fail_if)
         if response.status == FORBIDDEN:
             return not (is_refused or template.handles_status(FORBIDDEN))

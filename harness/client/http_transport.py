@@ -93,11 +93,13 @@ class NodeHttpConnection:
         if request.url.scheme != self._scheme:  # Possible after a redirect.
             message = f"{request.url} has another scheme than the service's `url`"
             raise httpx.UnsupportedProtocol(message, request=request)
+
         endpoint = request.url.host, request.url.port or (443 if self._scheme == "https" else 80)
         stream = self._idle_streams.pop(endpoint, None) or _HttpStream()
         if stream.was_connected and stream.is_closed:
             stream.close()
             stream = _HttpStream()
+
         try:
             async with asyncio.timeout(self._timeout_s):
                 await stream.open(request, *endpoint)

@@ -82,7 +82,10 @@ class MySqlSession:
             SqlStatementError: If the statement fails.
         """
         scalar_types = (str, int, float, type(None))
-        parameters = [v if isinstance(v, scalar_types) else json.encode(v).decode() for v in values]
+        parameters = [
+            value if isinstance(value, scalar_types) else json.encode(value).decode()
+            for value in values
+        ]
         with translate_errors():
             async with self._connection.cursor() as cursor:
                 await cursor.execute(statement, parameters)

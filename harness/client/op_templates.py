@@ -244,7 +244,10 @@ def rename_login_references(data: Any) -> Any:
     {'headers': {'Authorization': 'Bearer {login__token}'}}
     """
     if isinstance(data, Mapping):
-        return {rename_login_references(k): rename_login_references(v) for k, v in data.items()}
+        return {
+            rename_login_references(key): rename_login_references(value)
+            for key, value in data.items()
+        }
     if isinstance(data, list):
         return [rename_login_references(value) for value in data]
     return _LOGIN_REFERENCE.sub(f"{{{LOGIN_PREFIX}", data) if isinstance(data, str) else data
@@ -318,12 +321,16 @@ def _parse_operation(
     listed = written if isinstance(written, list) else [written]
     # A later request could not tell a generated value from a captured one with the same name.
     reserved = {field for options in listed[:-1] for field in options.capture}
+
     for position, options in _pair_with_paths(("operations", name), written):
         keys = options.key_order or options.__struct_fields__
         request = {key: getattr(options, key) for key in keys}
-        request = rename_login_references(request) if has_login else request
+        if has_login:
+            request = rename_login_references(request)
         expect = request.pop("expect", UNSET)
+
         field_names = _name_fields([path for path, text in find_strings(request) if "{" in text])
+        # Maps each name in use to its expression. Names that are only reserved map to "".
         taken = dict.fromkeys(sorted({*reserved, *composed_fields}), "") | expressions
         named = {
             key: _name_placeholders(value, taken, (key,), field_names)
@@ -331,16 +338,17 @@ def _parse_operation(
         }
         named["expect"] = _name_expected_values((*position, "expect"), expect, taken)
         expressions = {field: expression for field, expression in taken.items() if expression}
+
         # Generated values in the keys of a mapping change the paths, but not their order.
         strings = zip(find_strings(request), find_strings(named), strict=False)
-        composed_fields |= {
-            field_names[path]: text
-            for (path, _), (_, text) in strings
-            if path[0] in ("json", "form", "headers") and path[1:] and path in field_names
-            if field_names[path] not in taken
-            and (used := {name for name, _ in _NAMED_PLACEHOLDER.findall(text)})
-            and used <= expressions.keys()
-        }
+        for (path, _), (_, text) in strings:
+            is_field = path[0] in ("json", "form", "headers") and len(path) > 1
+            if is_field and path in field_names and field_names[path] not in taken:
+                # A field such as "ord-{unique}" is composed of generated values.
+                used = {placeholder for placeholder, _ in _NAMED_PLACEHOLDER.findall(text)}
+                if used and used <= expressions.keys():
+                    composed_fields[field_names[path]] = text
+
         if options.value_path and options.expect is UNSET:
             named["capture"] = {RESULT_FIELD: named["value_path"], **named.get("capture", {})}
         requests.append(replace(options, **named))
@@ -367,7 +375,8 @@ def find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]]
     if isinstance(data, str):
         yield path, data
     elif isinstance(data, (Mapping, list)):
-        for key, part in data.items() if isinstance(data, Mapping) else enumerate(data):
+        children = data.items() if isinstance(data, Mapping) else enumerate(data)
+        for key, part in children:
             yield from find_strings(part, (*path, key))
 
 
@@ -398,14 +407,16 @@ def compose_field(template: str, values: Mapping[str, Any]) -> Any:
     If the whole string is one plain placeholder, the value is returned with its own type instead of
     as a string.
     """
-    whole = _NAMED_PLACEHOLDER.fullmatch(template)
-    if whole and not whole[2]:
-        return values[whole[1]]
+    if whole := _NAMED_PLACEHOLDER.fullmatch(template):
+        name, suffix = whole.groups()
+        if not suffix:
+            return values[name]
 
     def substitute(match: re.Match[str]) -> str:
-        value = values[match[1]]
+        name, suffix = match.groups()
+        value = values[name]
         text = value if isinstance(value, str) else json.dumps(value)
-        return b64encode(text.encode()).decode() if match[2] == ":base64" else text
+        return b64encode(text.encode()).decode() if suffix == ":base64" else text
 
     return restore_braces(_NAMED_PLACEHOLDER.sub(substitute, protect_doubled_braces(template)))
 
@@ -438,19 +449,21 @@ def _name_placeholders(
         return template
     is_whole_value = GENERATED_PLACEHOLDER.fullmatch(template)
 
-    def name(match: re.Match[str]) -> str:
+    def assign_name(match: re.Match[str]) -> str:
         explicit_name, expression = match.groups()
         existing_name = next(
             (name for name, other in expressions.items() if other == expression), None
         )
         if explicit_name is None and existing_name is not None:
             return f"{{{existing_name}}}"
+
         field_name = field_names.get(path) if is_whole_value else None
         chosen = explicit_name or field_name or re.sub(r"\W+", "_", expression).strip("_")
-        chosen = f"_{chosen}" if chosen[0].isdigit() else chosen
+        if chosen[0].isdigit():
+            chosen = f"_{chosen}"
         while expressions.get(chosen, expression) != expression:
             chosen += "_"
         expressions[chosen] = expression
         return f"{{{chosen}}}"
 
-    return GENERATED_PLACEHOLDER.sub(name, template)
+    return GENERATED_PLACEHOLDER.sub(assign_name, template)

@@ -216,4 +216,5 @@ def complete_from_exception(op: Op, error: BaseException, read_operations: Colle
             "malformed-response",
             f"{type(error).__name__}: {error}{format_user_code_location(error)}",
         ]
-    return (fail if op.f in read_operations else info)(op, op_error)
+    complete = fail if op.f in read_operations else info
+    return complete(op, op_error)

@@ -94,6 +94,8 @@ class PostgresSession:
             prepared = self._prepared[statement]
             type_names = [parameter.name for parameter in prepared.get_parameters()]
             rows: Sequence[Any] = await prepared.fetch(*map(_coerce_parameter, values, type_names))
+
+            # The status message ends with the number of rows, as in "UPDATE 3".
             row_count = str(prepared.get_statusmsg() or "").rpartition(" ")[2]
             self.columns = [
                 SqlColumn(column.name, column.type.name) for column in prepared.get_attributes()

@@ -105,6 +105,7 @@ class RedisTemplateClient:
         try:
             reply = await self._send(node, args)
         except DefiniteFailureError as error:
+            # A redirect has the form "MOVED slot host:port".
             error_prefix, *rest = str(error.args[1]).split() or [""]
             if not self._factory.follow_redirects or error_prefix != "MOVED" or not rest:
                 raise
@@ -115,6 +116,7 @@ class RedisTemplateClient:
                 ) from None
             node = target
             reply = await self._send(node, args)
+
         if args[0].upper() == b"HGETALL" and isinstance(reply, list):
             reply = dict(zip(reply[::2], reply[1::2], strict=True))
         return node, reply
@@ -138,12 +140,14 @@ class RedisTemplateClient:
             connection = _RespConnection(*streams)
             if self._factory.password:
                 await connection.execute([b"AUTH", self._factory.password.encode()])
+
         try:
             reply = await connection.execute(args)
         except BaseException:  # Otherwise the next command would receive this reply.
             connection.close()
             raise
         self._connections[node.name] = connection
+
         trace_response(reply.args[1] if isinstance(reply, DefiniteFailureError) else reply)
         if isinstance(reply, DefiniteFailureError):
             if _SCRIPT_ERROR.search(reply.args[1]):
@@ -195,13 +199,12 @@ class _RespConnection:
             return (await self._reader.readexactly(size + 2))[:-2].decode(errors="backslashreplace")
         if type_byte == b"*":
             items = [await self._read_reply() for _ in range(int(payload))]
-            if error := next(
-                (item for item in items if isinstance(item, DefiniteFailureError)), None
-            ):
-                raise InfrastructureError(
-                    f"an element of the reply is an error: {error.args[1]}",
-                    code=ErrorCode.INVALID_RESPONSE,
-                )
+            for item in items:
+                if isinstance(item, DefiniteFailureError):
+                    raise InfrastructureError(
+                        f"an element of the reply is an error: {item.args[1]}",
+                        code=ErrorCode.INVALID_RESPONSE,
+                    )
             return items if int(payload) >= 0 else None
         if type_byte == b":":
             return int(payload)
@@ -224,8 +227,10 @@ def had_no_effect(command: Sequence[Any], reply: Any) -> bool:
     """
     name, *args = (str(arg).upper() for arg in command)
     if name == "SET":
-        if "GET" in args[2:]:  # The reply is the old value.
-            return ("NX" if reply is not None else "XX") in args[2:]
+        flags = args[2:]  # After the key and the value.
+        if "GET" in flags:  # The reply is the old value.
+            key_existed = reply is not None
+            return "NX" in flags if key_existed else "XX" in flags
         return reply is None
     if name == "ZADD":
         return "NX" in args[1:3] and reply in (0, None)

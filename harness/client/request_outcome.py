@@ -97,6 +97,7 @@ def apply_declarations(
         if response.matches_any(template.unknown_if):
             return RequestOutcome(INFO, code, detail, is_served=False, is_declared=True)
         return RequestOutcome(INFO, code, detail, condition=_suggest_condition(template, response))
+
     if outcome is DeclaredOutcome.NOT_FOUND and (template.capture or not template.get):
         return replace(declared, type=FAIL, code=NOT_FOUND_CODE)
     if outcome is DeclaredOutcome.NOT_FOUND or response.matches_any(template.ok_if):
@@ -158,7 +159,8 @@ def classify_http_response(
             ):
                 detail = f"status {status} with {parsed.excerpt()}"
                 outcome = RequestOutcome(INFO, SUSPECTED_ERROR, detail, condition=condition)
-    detail = outcome.detail and f"{describe_request(raw.request)}: {outcome.detail}"
+
+    detail = f"{describe_request(raw.request)}: {outcome.detail}" if outcome.detail else ""
     return replace(outcome, detail=detail, is_read=is_read, status=status)
 
 
@@ -168,16 +170,23 @@ def is_served_status(status: int) -> bool:
 
 
 def _classify_status(raw: httpx.Response, parsed: ServiceResponse) -> RequestOutcome:
+    """Return the outcome that an HTTP status implies if the plan declares no other."""
     status = raw.status_code
-    if raw.is_success or (status == 303 and raw.request.method not in SAFE_METHODS):
+    if raw.is_success or (
+        status == httpx.codes.SEE_OTHER and raw.request.method not in SAFE_METHODS
+    ):
         return RequestOutcome()
-    target = find_redirect_path(raw)
+
+    if target := find_redirect_path(raw):
+        detail = f"redirected to {target}"
+    else:
+        detail = " ".join(parsed.excerpt().split()) or "no body"
     return RequestOutcome(
-        FAIL if raw.is_client_error and status != 408 else INFO,
+        FAIL if raw.is_client_error and status != httpx.codes.REQUEST_TIMEOUT else INFO,
         f"status-{status}",
-        f"redirected to {target}" if target else " ".join(parsed.excerpt().split()) or "no body",
+        detail,
         is_served=is_served_status(status),
-        needs_login=status in (401, 403),
+        needs_login=status in (httpx.codes.UNAUTHORIZED, httpx.codes.FORBIDDEN),
         condition=f"{{status: {status}}}",
     )
 
@@ -212,7 +221,10 @@ def describe_request(request: httpx.Request) -> str:
 
 
 def may_be_truncated(response: ServiceResponse) -> bool:
-    """Return whether an HTTP response is not JSON, and only the end of its connection ended it."""
+    """Return whether a successful response may have been cut off without the client noticing.
+
+    That is possible if only the end of the connection marks the end of a body that is not JSON.
+    """
     is_framed = "content-length" in response.headers or "transfer-encoding" in response.headers
     is_json = not response.is_text and response.body is not None
     return 200 <= response.status < 204 and not (is_framed or is_json)

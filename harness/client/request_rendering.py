@@ -31,7 +31,7 @@ READ_OPERATIONS = frozenset(("read", "get", "elements"))
 # Operations that both change state and return a value.
 TAKE_OPERATIONS = frozenset(("dequeue", "drain", "acquire"))
 PLACEHOLDER_PATTERN = re.compile(
-    rf"\{{(?:\{{([^\W\d]\w*)\}}|([^\W\d]\w*)({BASE64_SUFFIX}|:text)?)\}}"
+    rf"\{{(?:\{{(?P<escaped>[^\W\d]\w*)\}}|(?P<name>[^\W\d]\w*)(?P<suffix>{BASE64_SUFFIX}|:text)?)\}}"
 )
 
 
@@ -59,8 +59,8 @@ def render_value(template: Any, placeholders: Mapping[str, Any], *, in_url: bool
     if not isinstance(template, str):
         return template
     match = PLACEHOLDER_PATTERN.fullmatch(template)
-    if match and match[2] and not match[3] and not in_url:
-        return _lookup_placeholder(match[2], placeholders)
+    if match and match["name"] and not match["suffix"] and not in_url:
+        return _lookup_placeholder(match["name"], placeholders)
     return render_text(template, placeholders, in_url=in_url)
 
 
@@ -72,10 +72,11 @@ def render_text(template: str, placeholders: Mapping[str, Any], *, in_url: bool 
     """
 
     def substitute(match: re.Match[str]) -> str:
-        if match[1]:
-            return f"{{{match[1]}}}"
-        rendered = format_text(_lookup_placeholder(match[2], placeholders))
-        rendered = b64encode(rendered.encode()).decode() if match[3] == BASE64_SUFFIX else rendered
+        if escaped_name := match["escaped"]:
+            return f"{{{escaped_name}}}"
+        rendered = format_text(_lookup_placeholder(match["name"], placeholders))
+        if match["suffix"] == BASE64_SUFFIX:
+            rendered = b64encode(rendered.encode()).decode()
         return quote(rendered, safe="") if in_url else rendered
 
     return restore_braces(PLACEHOLDER_PATTERN.sub(substitute, protect_doubled_braces(template)))
@@ -88,7 +89,7 @@ def render_url(template: str, placeholders: Mapping[str, Any]) -> str:
     '/orders/7/a%2Fb'
     """
     match = PLACEHOLDER_PATTERN.match(template)
-    link = placeholders.get(match[2]) if match and not match[3] else None
+    link = placeholders.get(match["name"]) if match and not match["suffix"] else None
     if not (match and isinstance(link, str) and link.startswith(("/", "http://", "https://"))):
         return render_text(template, placeholders, in_url=True)
     # The host in a link from a response may be unreachable. A service's URL has no path.
@@ -117,7 +118,8 @@ def check_placeholders(
 ) -> Iterator[OptionError]:
     """Yield an error for each unknown placeholder in a string, or in nested lists and mappings.
 
-    >>> [it.path for it in check_placeholders(("json",), {"a": ["{key}", "{vaule}"]}, ["key"])]
+    >>> errors = check_placeholders(("json",), {"a": ["{key}", "{vaule}"]}, ["key"])
+    >>> [error.path for error in errors]
     [('json', 'a', 1)]
     """
     if isinstance(template, Mapping):
@@ -128,7 +130,9 @@ def check_placeholders(
         for index, value in enumerate(template):
             yield from check_placeholders((*path, index), value, known_names)
     elif isinstance(template, str):
-        for name in dict.fromkeys(match[2] for match in PLACEHOLDER_PATTERN.finditer(template)):
+        for name in dict.fromkeys(
+            match["name"] for match in PLACEHOLDER_PATTERN.finditer(template)
+        ):
             if name and name not in known_names:
                 hint = (
                     suggest_spelling(name, set(known_names))

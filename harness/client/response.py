@@ -80,6 +80,7 @@ class ServiceResponse(Struct, frozen=True):
             return False
         if not condition.path and condition.equals is UNSET and not condition.contains:
             return True
+
         try:
             value = self.select(condition.path)
         except PathNotFoundError:
@@ -192,9 +193,11 @@ def check_paths(
     for key, template in templates.items():
         yield from check_placeholders((*path, *key), template, known_names)
         # A placeholder may stand for an index or for a key.
-        errors = [find_path_error(PLACEHOLDER_PATTERN.sub(value, template)) for value in ("0", "a")]
-        if errors[0] and errors[1]:
-            yield OptionError((*path, *key), errors[0])
+        error_as_index = find_path_error(PLACEHOLDER_PATTERN.sub("0", template))
+        error_as_key = find_path_error(PLACEHOLDER_PATTERN.sub("a", template))
+        if error_as_index and error_as_key:
+            yield OptionError((*path, *key), error_as_index)
+
     for name in CONDITION_KEYS:
         for condition in getattr(request, name):
             if error := find_path_error(condition.path):

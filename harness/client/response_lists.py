@@ -26,6 +26,7 @@ def find_list(response: ServiceResponse, path: str) -> list[Any] | None:
     def walk(value: Any, name: str) -> Iterator[list[Any]]:
         if isinstance(value, list):
             start = rf"\b{re.escape(name)}" if name else "^"
+            # The pattern matches an index or a slice after the name: `[0]`, `[:5]` or `.0`.
             if not re.search(rf"{start}(\[\d+\]|\[0?:\d+\]|\.?\b\d+(\.|$))", path):
                 yield value
         elif isinstance(value, dict):

@@ -15,6 +15,7 @@ RETRY_INTERVAL_S = 1.0
 
 def should_retry(attempt: RequestOutcome, remaining_s: float) -> bool:
     """Return whether an HTTP request is sent again, given what remains of its `retry_for`."""
+    # The statuses mean "no response", "request timeout" and "too many requests".
     is_transient = attempt.status in (0, 408, 429) or attempt.status >= 500
     return attempt.type != OK and is_transient and remaining_s >= RETRY_INTERVAL_S
 

@@ -158,14 +158,14 @@ class ServiceConnection:
             if is_select and not (response.body or request.on_no_rows):
                 outcome = RequestOutcome(OK, NO_ROWS, "the query returned no row")
             return apply_declarations(request, response, outcome), response
+
         code = completion.code
         message = completion.error[1] if isinstance(completion.error, list) else ""
         if code in ("refused", NOT_FOUND_CODE, "on-no-rows", NO_ROWS):
             return RequestOutcome(FAIL, code, message, is_declared=code != NO_ROWS), None
         is_served = code in ("constraint-violated", "busy")
-        return _apply_to_error(
-            request, RequestOutcome(completion.type, code, message, is_served)
-        ), None
+        outcome = RequestOutcome(completion.type, code, message, is_served)
+        return _apply_to_error(request, outcome), None
 
     async def _send_redis(self, placeholders: Mapping[str, Any]) -> ClassifiedResponse:
         self._redis = self._redis or make_redis_client(self.target)
@@ -180,6 +180,7 @@ class ServiceConnection:
                 op_type, ERROR_REPLY if is_served else code, message, is_served
             )
             return _apply_to_error(self.request, outcome), None
+
         outcome = RequestOutcome()
         response = ServiceResponse(body, is_text=True)
         condition = f"{{equals: {json.dumps(body)}}}"

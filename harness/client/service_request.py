@@ -94,15 +94,17 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
     else:
         yield from check_paths((), request, known_names)
         yield from check_placeholders(("expect",), request.expect, known_names)
-    if isinstance(request.next_page, NextPage) and (
-        error := find_path_error(request.next_page.path)
-    ):
-        yield OptionError(("next_page", "path"), error)
-    if isinstance(request.next_page, NextPage) and (name := request.next_page.page_parameter):
-        url = urlsplit(getattr(request, request.method) if request.kind is RequestKind.HTTP else "")
-        if not parse_qs(url.query).get(name, [""])[0].isdecimal():
-            message = f"the URL must select the first page; add `{name}=0` or `{name}=1` to it"
-            yield OptionError(("next_page", "page_parameter"), message)
+
+    if isinstance(request.next_page, NextPage):
+        if error := find_path_error(request.next_page.path):
+            yield OptionError(("next_page", "path"), error)
+        if name := request.next_page.page_parameter:
+            url = getattr(request, request.method) if request.kind is RequestKind.HTTP else ""
+            first_page = parse_qs(urlsplit(url).query).get(name, [""])[0]
+            if not first_page.isdecimal():
+                message = f"the URL must select the first page; add `{name}=0` or `{name}=1` to it"
+                yield OptionError(("next_page", "page_parameter"), message)
+
     yield from check_statements(("sql",), request.sql, known_names)
     yield from check_placeholders(("redis",), request.redis, known_names)
     yield from check_placeholders(("run",), request.run, known_names)

@@ -100,13 +100,17 @@ class SqlStatement(Struct, frozen=True):
         parameters: list[str] = []
 
         def parameterize(match: re.Match[str]) -> str:
-            if not PLACEHOLDER_PATTERN.search(match[0]):
-                return match[0].replace("%", "%%")
-            if match[0].startswith('"'):
+            token = match[0]
+            if not PLACEHOLDER_PATTERN.search(token):
+                return token.replace("%", "%%")
+            if token.startswith('"'):
                 raise ValueError(
-                    f"{match[0]}: placeholders can be used only in values, not in identifiers"
+                    f"{token}: placeholders can be used only in values, not in identifiers"
                 )
-            parameters.append(match[0] if match[1] is None else match[1].replace("''", "'"))
+            string_literal = match[1]
+            parameters.append(
+                token if string_literal is None else string_literal.replace("''", "'")
+            )
             return "%s"
 
         pieces = []
@@ -144,7 +148,10 @@ class SqlStatement(Struct, frozen=True):
     async def execute(self, session: SqlSession, placeholders: Mapping[str, Any]) -> Sequence[Any]:
         """Execute the statement in `session`, and return its rows. Raises SqlStatementError."""
         values = self.render_parameters(placeholders)
-        trace_request(self.text, *(["with", values] if values else []))
+        if values:
+            trace_request(self.text, "with", values)
+        else:
+            trace_request(self.text)
         rows = await session.execute(self.text, *values)
         if session.columns:
             trace_response([tuple(row) for row in rows[:MAX_TRACED_ROWS]])
@@ -278,19 +285,20 @@ class SqlClientFactory:
         """
         placeholders = op_placeholders(op)
         rows = None
+        is_alone = len(self._statements[op.f]) == 1
         for statement in self._statements[op.f]:
             fetched = await statement.execute(session, placeholders)
-            rows = fetched if session.rows_affected is None else rows
+            if session.rows_affected is None:  # The statement is a query.
+                rows = fetched
             # A `dequeue` that returns no row has found the queue empty.
             is_unchanged = _changed_no_row(statement, session, fetched) and (
                 session.rows_affected == 0 or op.f not in TAKE_OPERATIONS | READ_OPERATIONS
             )
-            if is_unchanged and statement.must_change_rows(
-                is_alone=len(self._statements[op.f]) == 1
-            ):
+            if is_unchanged and statement.must_change_rows(is_alone=is_alone):
                 raise SqlPreconditionError(
                     REJECTION_CODES.get(op.f) or ["refused", "there was no row to change"]
                 )
+
         try:
             return _result_from_rows(op, rows)
         except DefiniteFailureError as error:
@@ -388,6 +396,7 @@ class SqlRequestExecutor:
         rows: list[list[Any]] | None = None
         objects = list[dict[str, Any]]()
         first_row = dict[str, Any]()
+
         for number, statement in enumerate(self._statements, 1):
             fetched = await statement.execute(session, placeholders)
             is_unchanged = _changed_no_row(statement, session, fetched)
@@ -403,11 +412,13 @@ class SqlRequestExecutor:
                 raise SqlPreconditionError(["on-no-rows", detail])
             if is_rejected:
                 raise SqlPreconditionError("no-rows")
+
             if session.columns:
                 names = [column.name for column in session.columns]
                 rows = [list(map(_convert_cell, session.columns, row)) for row in fetched]
                 objects = [dict(zip(names, row, strict=True)) for row in rows]
-                first_row |= objects[0] if objects else {}
+                if objects:
+                    first_row |= objects[0]
         return rows or [], ServiceResponse(objects, first_row=first_row, rows=rows)
 
     # The methods that `SqlClient` calls.

@@ -62,14 +62,16 @@ class TextRequest(Options):
         """Return the request as bytes. Raise ValueError for an unknown placeholder."""
         ends_with_newline = self.send.endswith("\n")
         text = self.send if ends_with_newline else "\r\n".join((*LINE_BREAK.split(self.send), ""))
-        lines = re.split("(?<=\n)", text)[:-1]
+        lines = re.split("(?<=\n)", text)[:-1]  # Each keeps its line break.
+
         with_defaults = {"size": 0, "value": "", **placeholders}
         rendered = ""
         for line, next_line in zip(lines, [*lines[1:], "{value}"], strict=True):
+            # `{size}` is the size of the value if that is on this line or if this is the last line.
+            # Otherwise it is the size of the next line.
             data = "{value}" if "{value}" in line else next_line.rstrip("\r\n")
-            rendered += render_text(
-                line, {**placeholders, "size": len(render_text(data, with_defaults).encode())}
-            )
+            size = len(render_text(data, with_defaults).encode())
+            rendered += render_text(line, {**placeholders, "size": size})
         return rendered.encode()
 
 
@@ -86,9 +88,13 @@ def check_text_requests(
             (*request_path, "send"), request.send, [*example_placeholders(f), *captured, "size"]
         )
         captured += [
-            match[2] for match in PLACEHOLDER_PATTERN.finditer(request.response) if match[2]
+            match["name"]
+            for match in PLACEHOLDER_PATTERN.finditer(request.response)
+            if match["name"]
         ]
-    if f in READ_OPERATIONS | TAKE_OPERATIONS - {"acquire"} and "value" not in captured:
+
+    returns_value = f in READ_OPERATIONS | (TAKE_OPERATIONS - {"acquire"})
+    if returns_value and "value" not in captured:
         yield OptionError(
             (*request_path, "response"),
             "the response pattern must contain {value} at the place where the server sends "
@@ -185,6 +191,7 @@ class TextProtocolClient:
             if any(_match_line(text, line, placeholders) is not None for text in request.fail_on):
                 raise DefiniteFailureError("refused", line)
             raise IndeterminateError("malformed-response", truncate_middle(line, 200))
+
         for template in rest:
             if template == "{value}" and captured.get("size", "").isdecimal():
                 data = await self._reader.readexactly(int(captured["size"]))
@@ -233,8 +240,9 @@ def _regex_fragments(
     for match in PLACEHOLDER_PATTERN.finditer(template):
         yield re.escape(restore_braces(template[end : match.start()]))
         end = match.end()
-        if match[2] and placeholders.get(match[2]) is None:
-            names.append(match[2])
+        name = match["name"]
+        if name and placeholders.get(name) is None:
+            names.append(name)
             yield "(.*?)"
         else:
             yield re.escape(render_text(match[0], placeholders))

@@ -125,6 +125,7 @@ class Cluster(FaultInjector):
         __tracebackhide__ = True
         if client != CLIENTS or isinstance(self._system, SupportsClientProtocol):
             return self._make_connection_string(name, client)
+
         if not name:
             listening = [node for node in self._urls if not self._is_stub(node)] or list(self._urls)
             services = [key for key, nodes in self.services.items() if nodes[0] in listening]
@@ -307,6 +308,7 @@ class Cluster(FaultInjector):
         arguments = [*sides, *(f"{name}={value}" for name, value in options.items())]
         description = describe_call("http_fault", arguments)
         tag = next(self._tags)
+
         if unknown := sorted(options.keys() - HTTP_FAULT_OPTIONS):
             hint = suggest_spelling(unknown[0], HTTP_FAULT_OPTIONS)
             raise FaultError(f"{description}: unknown option {unknown[0]!r}; {hint}")
@@ -316,9 +318,11 @@ class Cluster(FaultInjector):
             parsed = convert_options(HttpFaultOptions, {**options, "clients": False})
         except OptionErrors as error:
             raise FaultError(f"{description}: {error}") from None
+
         links = self._links_between(description, sides)
         if len(sides) == 1:
-            links = tuple(link for link in links if link[1] in self._resolve(description, sides[0]))
+            receivers = self._resolve(description, sides[0])
+            links = tuple((source, target) for source, target in links if target in receivers)
         action = replace(build_request_action(parsed), tag=tag, links=links)
         return self._inject(description, {action: HealLinks(tag)}, require_effect=require_effect)
 
@@ -430,6 +434,7 @@ class Cluster(FaultInjector):
         if until is None:
             self._sleep(duration)
             return
+
         started = self.now
         while not until():
             waited = round((self.now - started) * SECOND)

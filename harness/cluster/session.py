@@ -213,16 +213,15 @@ class ClusterSession(BaseClusterSession):
         """Open the gateway's ports, and send the nodes' URLs to the test."""
         self._cluster.stubs.start_recording(lambda _: None, self.blocking.now)
         network = self._cluster.network
-        aliases = {
-            port: (node, name)
-            for routes in network.routes.values()
-            for node, address in routes.items()
-            for name, port in address.ports.items()
-            if network.shares_localhost
-        }
+        aliases: dict[int, tuple[NodeId, str]] = {}
+        if network.shares_localhost:
+            for routes in network.routes.values():
+                for node, address in routes.items():
+                    aliases |= {port: (node, name) for name, port in address.ports.items()}
         self._send(PortAliases(aliases))
         for node in setup.addresses:
             self._send(NodeAvailability(node, is_up=True))
+
         # Each instance of an adapter generates its own password, so only this one knows the URLs.
         urls = {
             node: node_url(self._cluster.system.service_of(node), address)
@@ -286,18 +285,22 @@ class ClusterSession(BaseClusterSession):
 
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results. Wait for restarted nodes."""
-        if not self._intercepts_http and any(isinstance(a, DisruptRequests) for a in actions):
+        if not self._intercepts_http and any(
+            isinstance(action, DisruptRequests) for action in actions
+        ):
             return [ActionResult(False, NO_RELAYS_REASON)] * len(actions)
         if starts := [action.node for action in actions if isinstance(action, StartNode)]:
             await self._restart(starts)
             results = [ActionResult(True)] * len(starts)
         else:
             results = await self._environment.apply_actions(*actions)
+
         for action, result in zip(actions, results, strict=True):
             if isinstance(action, KillNode | PowerFailure | TerminateNode) and result.applied:
                 self._killed.add(action.node)
                 self._unready.discard(action.node)
                 self._send(NodeAvailability(action.node, is_up=False))
+
         if not self._has_faults():
             await self._await_ready(list(self._unready))
         return results

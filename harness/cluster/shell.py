@@ -93,11 +93,13 @@ def run_shell(
     )
     if not 1 <= target.spec.nodes <= MAX_NODES:
         raise UserError(f"nodes: a shell supports 1 to {MAX_NODES} nodes, not {target.spec.nodes}")
+
     command_set = shell_commands.select_command_set(target.spec.name)
     spec = replace(target.spec, options={**command_set.options, **target.spec.options})
     system = command_set.prepare(components.build_system(spec))
     if listen and not isinstance(system, SupportsClientProtocol):
         raise UserError("--listen is available only for the bundled system `zookeeper`")
+
     terminal = open_terminal(parser.command_names(command_set))
     no_partition_reason = (
         ""
@@ -105,6 +107,7 @@ def run_shell(
         else loopback_nat_unavailable_reason()
     )
     shell = InteractiveShell(target.name, command_set, system, terminal, no_partition_reason)
+
     config = DriverConfig(
         spec=spec,
         system=system,
@@ -151,7 +154,7 @@ def _target_from_plan(
     if len(plans) != 1:
         raise UserError(f"{path}: a shell needs exactly one plan, but found {len(plans)}")
     built = plans[0]
-    plan = plans[0].plan
+    plan = built.plan
     return _ShellTarget(
         plan.name,
         built.spec,
@@ -171,6 +174,7 @@ def _target_from_name(
             f"{name}: this system needs a program; use {executable_name()} shell "
             f"{USAGE_BY_SYSTEM[name]}"
         )
+
     spec = SystemSpec(name, 3 if node_count is None else node_count, options)
     if hosts is None or hosts in LOCAL_HOST_KINDS:
         return _ShellTarget(name, spec, hosts or "local")
@@ -219,11 +223,12 @@ class InteractiveShell:
         self._cluster = cluster
         self._start_sessions()
         had_error = False
-        while (
-            line := self._terminal.read_line(
-                session_log.format_prompt(self._clients[self._current])
-            )
-        ) is not None:
+        while True:
+            prompt = session_log.format_prompt(self._clients[self._current])
+            line = self._terminal.read_line(prompt)
+            if line is None:
+                break
+
             try:
                 text = " ".join(line.split())
                 command = parser.parse_command(
@@ -362,6 +367,7 @@ class InteractiveShell:
             return fault_commands.format_heal_result(
                 *self._apply_actions(fault_commands.build_heal_action())
             )
+
         if isinstance(command, parser.NodeFaultCommand):
             node_actions = fault_commands.build_node_actions(
                 command, view, self._target_resolver(view)
@@ -375,6 +381,7 @@ class InteractiveShell:
                 if isinstance(action, KillNode):
                     reports += self._fail_over_clients(node)
             return "\n".join(reports) or fault_commands.explain_no_targets(command)
+
         if self._no_partition_reason:
             return (
                 f"partition: nodes of {self._name} cannot be partitioned on this machine: "
@@ -383,6 +390,7 @@ class InteractiveShell:
         sides = fault_commands.resolve_partition(command.groups, view, self._target_resolver(view))
         if len(sides) < 2:
             return "partition: nothing to do: a partition needs at least two groups of nodes"
+
         self._apply_actions(fault_commands.build_heal_action())  # Replace any partition.
         (outcome,) = self._apply_actions(fault_commands.build_partition_action(sides))
         self._partition = fault_commands.format_partition(sides) if outcome.applied else ""
@@ -404,7 +412,7 @@ class InteractiveShell:
 
     def _fail_over_clients(self, node: NodeId) -> list[str]:
         """Move the clients of a killed node to nodes that are up, and return the lines to print."""
-        up_nodes = [n for n in self._system.nodes if n in self._cluster.view().up]
+        up_nodes = [other for other in self._system.nodes if other in self._cluster.view().up]
         if not self._command_set.has_sessions:
             if not up_nodes or self._clients[self._current].home_node != node:
                 return []
@@ -418,7 +426,9 @@ class InteractiveShell:
         """Format the table of each node's current state, role, data and client sessions."""
         states = self._cluster.fetch_node_states() if self._system.reports_state else {}
         applied = {
-            n: self._command_set.applied_state(states[n]) for n in self._system.nodes if n in states
+            node: self._command_set.applied_state(states[node])
+            for node in self._system.nodes
+            if node in states
         }
         return session_log.format_node_table(
             self._cluster.view(), self._clients, applied, self._command_set, self._partition
