@@ -64,6 +64,7 @@ def parse_service_command(command: Sequence[object]) -> ServiceCommand | None:
     project_options, arguments = _parse_options(arguments, *_PROJECT_OPTIONS)
     if not arguments or arguments[0] not in _SUBCOMMANDS:
         return None
+
     is_exec = arguments[0] == "exec"
     options, arguments = _parse_options(arguments[1:], *_CONTAINER_OPTIONS)
     if not arguments:

@@ -255,8 +255,14 @@ def _find_builder(name: str, model: ComposeModel) -> ServiceConfig | None:
 
 
 def _derive_build(service: ServiceConfig) -> dict[str, Any]:
-    build = {k: v for k, v in service["build"].items() if k not in _BUILD_KEYS_WITH_SIDE_EFFECTS}
-    return build | ({"platforms": [service["platform"]]} if "platform" in service else {})
+    build = {
+        key: value
+        for key, value in service["build"].items()
+        if key not in _BUILD_KEYS_WITH_SIDE_EFFECTS
+    }
+    if "platform" in service:
+        build["platforms"] = [service["platform"]]
+    return build
 
 
 def _name_built_image(build: Mapping[str, Any]) -> str:
@@ -392,5 +398,6 @@ def _contains_socket(root: str) -> bool:
 
 def _overlap(first: str, second: str) -> bool:
     """Return whether one path contains the other, so that a reader of one sees writes to both."""
-    paths = PurePosixPath(first), PurePosixPath(second)
-    return paths[0].is_relative_to(paths[1]) or paths[1].is_relative_to(paths[0])
+    return PurePosixPath(first).is_relative_to(second) or PurePosixPath(second).is_relative_to(
+        first
+    )

@@ -94,6 +94,7 @@ def load_compose_model(options: ComposeOptions, target: str = "") -> ComposeMode
         addition = json.decode(_read_config(options, "--format=json", "--", target))
         for key in ("services", "volumes", "secrets", "configs"):
             document[key] = (addition.get(key) or {}) | (document.get(key) or {})
+
     model = ComposeModel(
         document["name"],
         directory=str(_find_directory(options)),
@@ -103,6 +104,7 @@ def load_compose_model(options: ComposeOptions, target: str = "") -> ComposeMode
         configs=document.get("configs") or {},
         ignored_variables=_find_ignored_variables(options),
     )
+
     for definition in (*model.secrets.values(), *model.configs.values()):
         if name := definition.get("environment"):
             definition["content"] = escape(read_variables(options).get(name, ""))
@@ -161,6 +163,7 @@ def _run_config(options: ComposeOptions, *flags: str) -> subprocess.CompletedPro
         command = find_compose()
     except InfrastructureError as error:
         raise OptionError(("compose",), str(error), OptionCode.UNSUPPORTED) from None
+
     arguments = (
         *(f"--file={os.path.abspath(path)}" for path in options.compose),
         *(f"--env-file={os.path.abspath(path)}" for path in options.env_file),

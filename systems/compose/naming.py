@@ -21,7 +21,9 @@ def to_service_name(name: str) -> str:
     ['api', 'web-app', 'client-service', 'service-2fa', 'es1']
     """
     name = re.sub(r"[^\w-]", "-", name.lower())
-    name = re.sub(r"(?<!\d)0+(?=\d+$)", "", name if name[0].isalpha() else f"service-{name}")
+    if not name[0].isalpha():
+        name = f"service-{name}"
+    name = re.sub(r"(?<!\d)0+(?=\d+$)", "", name)  # Remove the leading zeros of a final number.
     return f"{name}-service" if name in RESERVED_NAMES else name
 
 
@@ -39,6 +41,7 @@ def group_services(services: Collection[str], model: ComposeModel) -> dict[str, 
     for name in services:
         if numbered := _NUMBERED.fullmatch(names[name]):
             by_stem[to_service_name(numbered[1])].append(name)
+
     taken = set(names.values())
     for stem, members in by_stem.items():
         if len(members) > 1 and stem not in taken and _are_replicas(members, model):

@@ -168,15 +168,17 @@ def find_endpoint(
     declared = _list_declared_ports(service)
     variables = _read_file_variables(service, model) | get_environment(service)
     words = split_command(service, variables)
+
     for name, kind in _SERVER_KINDS.items():
         if name == protocol or (not protocol and _runs_server(service, words, kind)):
             if name == "redis":
                 words += _read_redis_options(service, words)
-            own = kind.find_login(variables, [service.get("image", ""), *words])
-            login = login or own
+            implied = kind.find_login(variables, [service.get("image", ""), *words])
+            login = login or implied
             login = DatabaseLogin(
-                login.user or own.user, login.password, login.database or own.database
+                login.user or implied.user, login.password, login.database or implied.database
             )
+
             is_default = kind.port in declared or not declared or name != "etcd"
             port = _find_configured_port(kind, variables, words) or (
                 kind.port if is_default else declared[0]
@@ -255,10 +257,11 @@ def _list_declared_ports(service: ServiceConfig) -> tuple[int, ...]:
 def split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[str]:
     """Return the words of the entrypoint and the command, including those of a shell script."""
     words: list[str] = []
-    for word in map(
-        unescape, (*(service.get("entrypoint") or ()), *(service.get("command") or ()))
-    ):
-        if len(words) < 2 or not (words[0].endswith("sh") and words[-1].startswith("-")):
+    arguments = (*(service.get("entrypoint") or ()), *(service.get("command") or ()))
+    for word in map(unescape, arguments):
+        # A script follows a shell and its option, as in `sh -c SCRIPT`.
+        is_script = len(words) >= 2 and words[0].endswith("sh") and words[-1].startswith("-")
+        if not is_script:
             words.append(word)
             continue
         with suppress(ValueError):
@@ -271,18 +274,24 @@ def split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[
 
 def _runs_server(service: ServiceConfig, words: Sequence[str], kind: _ServerKind) -> bool:
     """Return whether a service runs a server, and not one of the tools in the server's image."""
+    # Reduce "registry/name:tag@digest" to the name.
     image = service.get("image", "").partition("@")[0].rpartition("/")[2].partition(":")[0]
     has_image = re.fullmatch(kind.image_pattern, image)
     if words and re.fullmatch(kind.program_pattern, PurePosixPath(words[0]).name):
         return True
     if not words or words[0].startswith("-") or words[0].endswith(".conf"):
         return bool(has_image)
+    if not has_image:
+        return False
+
     # The name of a program is also a common name of a host or a user: `psql -h postgres`.
-    return bool(has_image) and any(
-        re.fullmatch(kind.program_pattern, PurePosixPath(word).name)
-        and (not index or words[index - 1] == "-c" or not words[index - 1].startswith("-"))
-        for index, word in enumerate(words)
-    )
+    previous = ""
+    for word in words:
+        is_option_value = previous.startswith("-") and previous != "-c"
+        if not is_option_value and re.fullmatch(kind.program_pattern, PurePosixPath(word).name):
+            return True
+        previous = word
+    return False
 
 
 def _read_file_variables(service: ServiceConfig, model: ComposeModel) -> dict[str, str]:

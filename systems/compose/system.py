@@ -278,8 +278,15 @@ class _Layout:
         self.model = model
         self._command = command
         raise_errors(self._check_names())
-        self._stubs = {k: v for k, v in options.services.items() if isinstance(v, StubService)}
-        requests = {k: v for k, v in options.services.items() if isinstance(v, OneshotRequest)}
+
+        self._stubs = {
+            name: spec for name, spec in options.services.items() if isinstance(spec, StubService)
+        }
+        requests = {
+            name: spec
+            for name, spec in options.services.items()
+            if isinstance(spec, OneshotRequest)
+        }
         self.requests = {to_service_name(name): request for name, request in requests.items()}
         self._configs = {
             name: config
@@ -288,18 +295,21 @@ class _Layout:
             and (count_replicas(config) or name in options.services)
             and not self._is_only_for_command(name)
         }
+
         self._service_of = group_services(self._configs, model)
         jobs = [*filter(self._is_job, self._configs), *requests]
         running = {name: config for name, config in self._configs.items() if name not in jobs}
         self._service_of = group_services(running, model)
         self._service_of |= {name: to_service_name(name) for name in (*jobs, *self._stubs)}
         self.jobs = {self._service_of[name] for name in jobs}
+
         replicas = {
             name: self._get_additions(name).replicas or count_replicas(config) or 1
             for name, config in running.items()
         }
         self._nodes = name_nodes(replicas | dict.fromkeys(self._stubs, 1))
         self._nodes |= {name: (self._service_of[name],) for name in jobs}
+
         if not running:
             message = "no service is left to run; check `profiles` and `exclude`"
             raise OptionError(("compose",), message)
@@ -342,17 +352,21 @@ class _Layout:
                 if other not in known:
                     yield _unknown_service_error(("services", name, "depends_on"), other, known)
             if isinstance(service, ContainerService) and service.login:
-                if service.login not in (logins := find_project_logins(self.model)):
+                logins = find_project_logins(self.model)
+                if service.login not in logins:
                     message = (
                         f"{service.login} has no login: {suggest_spelling(service.login, logins)}"
                     )
                     yield OptionError(("services", name, "login"), message, OptionCode.UNKNOWN_NAME)
+
         counts = Counter(node for nodes in self._nodes.values() for node in nodes)
-        for node in (node for node, count in counts.items() if count > 1):
+        duplicates = [node for node, count in counts.items() if count > 1]
+        for node in duplicates:
             members = " and ".join(name for name, nodes in self._nodes.items() if node in nodes)
             message = f"the services {members} would both have a node named {node}; rename one"
             yield OptionError(("compose",), message, OptionCode.CONFLICT)
         yield from self._check_stub_hosts()
+
         hosts = isolation.list_host_names(self.model)
         hosts |= {host for stub in self._stubs.values() for host in stub.host_names}
         for name, config in configs.items():
@@ -412,6 +426,7 @@ class _Layout:
             return Endpoint(_list_stub_ports(stub, found.ports))
         if additions.port == "none" or self._service_of[member] in self.jobs:
             return Endpoint()
+
         chosen = [additions.port] if additions.port else []
         ports = tuple(dict.fromkeys((*chosen, *found.ports)))
         return Endpoint(ports, additions.url or found.url, found.server)
@@ -464,6 +479,7 @@ class _Layout:
         if not endpoint.ports and (additions.client or additions.etcd):
             message = "required, because the Compose file does not say where the service listens"
             raise OptionError(("port",), message, OptionCode.MISSING_KEY)
+
         policies = (additions.restart, find_restart_policy(config), self._options.restart)
         options = ProgramOptions(
             command=[self._service_of[member]],
@@ -478,6 +494,7 @@ class _Layout:
             role=additions.role,
             dump=additions.dump,
         )
+
         if additions.etcd is None:
             program = ContainerProgram(nodes, options, endpoint, placeholders)
         else:
@@ -486,6 +503,7 @@ class _Layout:
             etcd.use_client(
                 EtcdOptions(read_mode=client.read_mode, lock_timeout=client.lock_timeout)
             )
+
         is_worker = not endpoint.ports and bool(config.get("depends_on"))
         program.node_settings = replace(program.node_settings, connects_at_startup=is_worker)
         return program
@@ -507,6 +525,7 @@ class _Layout:
                 dependencies[other] = (
                     StartCondition.STARTED if is_started and is_running else StartCondition.READY
                 )
+
         additions = self._options.services.get(self._find_plan_key(member))
         for name in self._list_plan_dependencies(additions):
             dependencies |= dict.fromkeys(self._list_members(name), StartCondition.READY)
@@ -535,6 +554,7 @@ class _Layout:
     def _list_published_ports(
         self, ports: Mapping[NodeId, Mapping[str, int]]
     ) -> Iterator[tuple[int, tuple[NodeId, str]]]:
+        """Yield each port that the Compose file publishes, with its node and that port's name."""
         for member, (node, *_) in self._nodes.items():
             names = {number: name for name, number in ports.get(node, {}).items()}
             for entry in self.model.services.get(member, {}).get("ports", ()):
@@ -566,6 +586,7 @@ class _Layout:
             for node in nodes
         }
         urls = system.url_placeholders(addresses)
+
         containers: dict[NodeId, ContainerSpec] = {}
         identities: dict[NodeId, NetworkIdentity] = {}
         ports: dict[NodeId, Mapping[str, int]] = {}
@@ -578,6 +599,7 @@ class _Layout:
                     ports[node] = _name_ports(self._find_endpoint(member).ports)
         if self._command:
             containers[COMMAND_CONTAINER] = self._derive_command_container(self._command, urls)
+
         builds = isolation.derive_builds(self.model, self._list_container_configs())
         return ContainerProject(
             containers=containers,
@@ -664,7 +686,10 @@ def _list_stub_ports(stub: StubService, declared: Sequence[int]) -> tuple[int, .
 
 
 def _name_ports(ports: Sequence[int]) -> dict[str, int]:
-    return {f"port{port}" if index else CLIENT_PORT: port for index, port in enumerate(ports)}
+    """Name the first port `CLIENT_PORT`, and each other port after its number."""
+    return {
+        (CLIENT_PORT if index == 0 else f"port{port}"): port for index, port in enumerate(ports)
+    }
 
 
 def _add_environment(config: ServiceConfig, variables: Mapping[str, str]) -> ServiceConfig:

@@ -47,5 +47,10 @@ class BootstrapTasks:
 
     def forget(self, name: str) -> None:
         """Cancel the task `name` or discard its result, so that the next poll starts it again."""
-        if (task := self._tasks.pop(name, None)) and not task.cancel() and not task.cancelled():
+        task = self._tasks.pop(name, None)
+        if task is None:
+            return
+        if not task.done():
+            task.cancel()
+        elif not task.cancelled():
             task.exception()  # Otherwise asyncio reports that it was never retrieved.

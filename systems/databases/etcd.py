@@ -301,9 +301,8 @@ class EtcdClient:
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             completion = fail(op, ["unavailable", format_client_error(error)])
         except httpx.HTTPError as error:
-            completion = (fail if is_read else info)(
-                op, ["connection-lost", format_client_error(error)]
-            )
+            complete = fail if is_read else info
+            completion = complete(op, ["connection-lost", format_client_error(error)])
         except EtcdServerError as server_error:
             code = next(
                 (
@@ -399,6 +398,7 @@ class EtcdClient:
         if self._etcd.serializable_reads:  # This affects only read-only transactions.
             for step in (*request["success"], *request["failure"]):
                 step.get("request_range", {})["serializable"] = True
+
         response = await self._post("kv/txn", request)
         results = tuple(
             _parse_range_result(*item.values()) for item in response.get("responses", ())
@@ -439,20 +439,20 @@ class EtcdClient:
         create = {"key": _encode_base64(watch.key), "start_revision": watch.revision}
         create |= {"prev_kv": watch.with_prev_kv}
         if watch.with_prefix:
-            end = watch.key and watch.key[:-1] + chr(ord(watch.key[-1]) + 1)
-            create |= {
-                "key": _encode_base64(watch.key or "\0"),
-                "range_end": _encode_base64(end or "\0"),
-            }
+            if watch.key:  # The range ends at the first key that does not have the prefix.
+                create["range_end"] = _encode_base64(watch.key[:-1] + chr(ord(watch.key[-1]) + 1))
+            else:  # In etcd, this range means all keys.
+                create["key"] = create["range_end"] = _encode_base64("\0")
         body = json.encode({"create_request": create})
         if watch.with_progress_notify:
             body += json.encode({"progress_request": {}})
+
         node = self._addresses[self._node]
         lines: list[tuple[bytes, int]] = []
         reader, writer = await asyncio.open_connection(
             node.address, node.ports["client"], limit=1 << 26
         )
-        # Also TimeoutError.
+        # OSError includes the TimeoutError that ends the watch.
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
             writer.write(
                 b"POST /v3/watch HTTP/1.0\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
@@ -461,8 +461,9 @@ class EtcdClient:
                 await reader.readuntil(b"\r\n\r\n")
                 while True:
                     lines.append((await reader.readuntil(b"\n"), time.monotonic_ns() - started_at))
+
         results = [(json.decode(line).get("result"), elapsed) for line, elapsed in lines]
-        if not (results and results[0][0]):
+        if not (results and results[0][0]):  # The first message confirms the watch.
             raise EtcdServerError("the watch was not created")
         return ok(
             op,

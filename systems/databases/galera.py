@@ -95,7 +95,9 @@ class GaleraSystem(MariaDbDatabase):
         """
         settings = self.resolve_settings(node, addresses, directory)
         server = format_section(settings, true="on", false="off")
-        provider = "; ".join(f"{k}={v}" for k, v in format_section(settings, PROVIDER).items())
+        provider = "; ".join(
+            f"{name}={value}" for name, value in format_section(settings, PROVIDER).items()
+        )
         files = {"my.cnf": format_option_file({**server, PROVIDER: f'"{provider}"'})}
         if node.name not in self._initialized:
             self._initialized.add(node.name)

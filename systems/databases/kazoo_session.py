@@ -255,7 +255,7 @@ class KazooSession:
         if state == KazooState.CONNECTED:
             host, port = kazoo._connection._socket.getpeername()[:2]
             self._node = self._nodes.get(f"{host}:{port}", self._node)
-            session_id = hex(kazoo._session_id & (1 << 64) - 1)
+            session_id = hex(kazoo._session_id % 2**64)  # kazoo reads it as a signed number.
             event = "moved" if session_id == self._session_id else "opened"
             if event == "moved":
                 self._restore_watches()

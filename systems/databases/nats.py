@@ -144,7 +144,7 @@ class NatsSystem(BuiltInDatabase[NatsOptions]):
             )
         finally:
             await connection.close()
-        replicas = (stream.cluster and stream.cluster.replicas) or []
+        replicas = (stream.cluster.replicas or []) if stream.cluster else []
         return len(replicas) == len(self.nodes) - 1 and all(replica.current for replica in replicas)
 
     async def open_client(

@@ -88,11 +88,11 @@ class PatroniSystem(PostgresSystem):
         parameters = format_section(settings, self.plan_section, true="on", false="off")
         configuration = nest_settings(
             (
-                [*filter(None, s.section.split(".")), s.name],
-                parameters[s.name] if s.section == self.plan_section else s.value,
+                [*filter(None, setting.section.split(".")), setting.name],
+                parameters[setting.name] if setting.section == self.plan_section else setting.value,
             )
-            for s in settings
-            if s.section not in (INITDB, OBJECTS)
+            for setting in settings
+            if setting.section not in (INITDB, OBJECTS)
         )
         configuration["bootstrap"]["initdb"] = [
             {name: value} for name, value in format_section(settings, INITDB).items()

@@ -129,10 +129,10 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
         primary = addresses[self.nodes[0]]
         settings = self.resolve_settings(node, addresses, directory)
         lines = ["include 'data/pg/postgresql.conf'"]  # A stock server's file, written by initdb.
-        lines += [
-            f"{name} = '{value.replace(chr(39), chr(39) * 2)}'"
-            for name, value in format_section(settings, true="on", false="off").items()
-        ]
+        for name, value in format_section(settings, true="on", false="off").items():
+            escaped = value.replace("'", "''")
+            lines.append(f"{name} = '{escaped}'")
+
         initdb = [f"--{name}={value}" for name, value in format_section(settings, INITDB).items()]
         environment = {"PGUSER": "postgres", "PGPASSWORD": self._password, "PGAPPNAME": node.name}
         if node.name != primary.name:

@@ -382,6 +382,7 @@ def _encode_epmd_registration(node: NodeAddress) -> str:
     '\\000\\017\\170\\144\\110\\115\\000\\000\\006\\000\\005\\000\\002\\156\\062\\000\\000'
     """
     name = node.name.encode()
+    # The tag, the port, a normal node (77), IPv4 (0), and the highest and lowest protocol version.
     request = struct.pack("!BHBBHHH", 120, node.ports["peer"], 77, 0, 6, 5, len(name))
     request += name + bytes(2)
     return "".join(f"\\{byte:03o}" for byte in struct.pack("!H", len(request)) + request)

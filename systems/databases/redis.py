@@ -115,6 +115,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
             message = "expected at least 1 when there are replicas, got 0"
             raise OptionError(("sentinels",), message, OptionCode.OUT_OF_RANGE)
         self.managers = manager_names(self.nodes, sentinels)
+
         excluded = {}
         if options.settings.get("appendfsync", options.fsync) != "always":
             excluded["kill"] = (
@@ -122,6 +123,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
             )
         if sentinels:
             excluded["restart"] = "a primary may already have been replaced when it restarts"
+
         simulation = SimulationSupport.NONE if sentinels else SimulationSupport.NATIVE_SERVER
         self.capabilities = ExternalCapabilities(excluded_faults=excluded, simulation=simulation)
         self._addresses: NodeAddresses = {}
@@ -135,10 +137,12 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         is_sentinel = node.name in self.managers
         settings = self.resolve_settings(node, addresses, directory)
         server = format_section(settings, true="yes", false="no")
+        # An empty value must be written as "".
         lines = [f"{name} {value or json.encode(value).decode()}" for name, value in server.items()]
         lines += [
             f"sentinel {name} {value}" for name, value in format_section(settings, SENTINEL).items()
         ]
+
         # Without the umask, the rewritten file would be world-readable.
         script = "umask 077; test -s data/own.conf || cp first.conf data/own.conf; exec"
         flag = " --sentinel" if is_sentinel else ""
@@ -230,6 +234,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
             expected_counts = len(self.managers) - 1, len(self.nodes) - 1
             return (int(state["num-other-sentinels"]), int(state["num-slaves"])) == expected_counts
         role = await self._query_node(node, "ROLE")
+        # A replica replies with its role, its primary's host and port, and the state of its link.
         return bool(role[0] == "master" or role[3] == "connected")
 
     async def flush(self, node: NodeAddress) -> None:
@@ -250,6 +255,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
             return None
         if (await self._query_node(node, "ROLE"))[0] != "master":
             return Role("follower", 0)
+
         for name in self.managers:
             try:
                 fields = await self._query_node(
@@ -347,24 +353,25 @@ class RedisSentinelClient:
         """Send an operation's Redis command, and return its ok, fail or info completion."""
         from redis.exceptions import RedisError, ResponseError
 
+        is_read = op.f in RedisSystem.client_settings.read_operations
         try:
             if self._connection is None:
                 self._connection = await self._connect()
         except (RedisError, OSError) as error:
             return fail(op, ["unavailable", format_client_error(error)])
+
         try:
             reply = await _execute(self._connection, *_command_for_op(op))
         except ResponseError as error:
             code = definite_error_code(error)
             if code is not None:
                 await self.close()  # The next operation asks the sentinels again.
-            complete = fail if code or op.f in RedisSystem.client_settings.read_operations else info
+            complete = fail if code or is_read else info
             return complete(op, [code or "unavailable", format_client_error(error)])
         except (RedisError, OSError) as error:
             await self.close()
-            return (fail if op.f in RedisSystem.client_settings.read_operations else info)(
-                op, ["connection-lost", format_client_error(error)]
-            )
+            complete = fail if is_read else info
+            return complete(op, ["connection-lost", format_client_error(error)])
         except asyncio.CancelledError:
             await self.close()  # Otherwise the next request would receive this reply.
             raise

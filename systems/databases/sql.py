@@ -82,7 +82,10 @@ class SqlDialect(Struct, frozen=True):
             SqlPreconditionError: If a cas finds a different value.
         """
         results = [await self._execute_micro_op(session, *micro_op) for micro_op in _micro_ops(op)]
-        return results if op.f == "txn" else results[0][2]
+        if op.f == "txn":
+            return results
+        _, _, value = results[0]
+        return value
 
     async def _execute_micro_op(
         self, session: SqlSession, f: str, key: Any, value: Any
@@ -95,11 +98,8 @@ class SqlDialect(Struct, frozen=True):
         row_key = str(key)
         insert = "insert into kv values (%s, %s)"
         if f in ("read", "r"):
-            return [
-                f,
-                key,
-                _decode_value(await session.execute("select v from kv where k = %s", row_key)),
-            ]
+            rows = await session.execute("select v from kv where k = %s", row_key)
+            return [f, key, _decode_value(rows)]
         if f == "elements":
             rows = await session.execute("select e from element where k = %s", row_key)
             return [f, key, sort_elements(json.decode(element) for (element,) in rows)]

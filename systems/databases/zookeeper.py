@@ -180,13 +180,13 @@ class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
 
         The epoch is that of the server's last zxid.
         """
-        fields = dict(
-            part
-            for line in (await _send_four_letter_word(node, "srvr")).splitlines()
-            if len(part := line.split(": ", 1)) == 2
-        )
+        response = await _send_four_letter_word(node, "srvr")
+        fields = dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
         mode = fields.get("Mode", "").replace("standalone", "leader")
-        return Role(mode, int(fields["Zxid"], 16) >> 32) if mode in self.roles else None
+        if mode not in self.roles:
+            return None
+        epoch = int(fields["Zxid"], 16) >> 32  # The upper half of a zxid.
+        return Role(mode, epoch)
 
     async def dump(self, node: NodeAddress) -> Any:
         """Return `[data, version]` for every znode on `node`, by path, after a sync."""
@@ -289,6 +289,7 @@ class ApacheZooKeeperClient:
         )
         if not watch_kind:
             return await session.send(make_request(None))
+
         watcher = session.make_watcher(watch_kind, path)
         reply = await session.send(make_request(watcher))
         if reply.error is None:
@@ -319,7 +320,8 @@ class ApacheZooKeeperClient:
         reply = yield lambda watcher: _kazoo_serialization().GetData(path, None)
         if reply.error is not None:
             return None, None
-        return decode_stored_value(reply.value[0]), reply.value[1]
+        data, stat = reply.value
+        return decode_stored_value(data), stat
 
     def _read(self, op: Op) -> KazooOpCoroutine:
         """Yield the requests that read the register `op.key`, and return the completion."""
@@ -387,6 +389,7 @@ def _run_znode_op(op: Op) -> KazooOpCoroutine:
         path, watch = value if isinstance(value, (list, tuple)) else (value, False)
         kind = "child" if op.f == "getChildren" else "data"
         reply = yield _query_request(op.f, path), path, kind if watch else ""
+
     if reply.error is not None:
         return fail(op, _error_code(reply))
     return ok(op, _convert_result(op.f, value, reply.value))
@@ -419,11 +422,11 @@ def _multi_request(sub_ops: Any) -> Any:
         elif f == "delete":
             requests.append(_kazoo_serialization().Delete(path, *rest))
         elif f == "setData":
-            requests.append(_kazoo_serialization().SetData(path, _encode_data(rest[0]), rest[1]))
+            data, version, *_ = rest
+            requests.append(_kazoo_serialization().SetData(path, _encode_data(data), version))
         else:
-            requests.append(
-                _create_request(path, _encode_data(rest[0]), rest[1] if len(rest) > 1 else "")
-            )
+            data, *flags = rest
+            requests.append(_create_request(path, _encode_data(data), flags[0] if flags else ""))
     return _kazoo_serialization().Transaction(requests)
 
 
@@ -439,7 +442,7 @@ def _complete_multi(op: Op, reply: KazooReply) -> Op:
         if isinstance(part, Exception) and name not in MULTI_ROLLBACK_ERRORS:
             return fail(op, multi_error(ERROR_CODES.get(name, "refused"), index))
     pairs = zip(op.value, reply.value, strict=True)
-    return ok(op, [_convert_result(part[0], part[1:], value) for part, value in pairs])
+    return ok(op, [_convert_result(f, args, value) for (f, *args), value in pairs])
 
 
 def _convert_result(f: str, args: Any, value: Any) -> Any:
@@ -450,14 +453,20 @@ def _convert_result(f: str, args: Any, value: Any) -> Any:
     """
     if f in ("sync", "close", "delete", "check"):
         return None
-    if f == "create":  # Inside a multi, the server sends only the path.
-        return [value, {}] if isinstance(value, str) else [value[0], _convert_stat(value[1])]
+    if f == "create":
+        if isinstance(value, str):  # Inside a multi, the server sends only the path.
+            return [value, {}]
+        created_path, stat = value
+        return [created_path, _convert_stat(stat)]
+
     path = args[0] if isinstance(args, (list, tuple)) else args
     if f == "getData":
-        return [decode_stored_value(value[0]), _convert_stat(value[1], path)]
+        data, stat = value
+        return [decode_stored_value(data), _convert_stat(stat, path)]
     if f == "getChildren":
-        names = [name for name in value[0] if path != "/" or name != SYSTEM_ZNODE]
-        return [sorted(names), _convert_stat(value[1], path)]
+        children, stat = value
+        names = [name for name in children if path != "/" or name != SYSTEM_ZNODE]
+        return [sorted(names), _convert_stat(stat, path)]
     return None if value is None else _convert_stat(value, path)
 
 
@@ -486,7 +495,8 @@ def _complete_without_reply(op: Op, error: BaseException) -> Op:
     """Complete an operation that got no definite reply: fail for a read, otherwise info."""
     name = type(error).__name__
     code = "connection-lost" if name in CONNECTION_LOST_ERRORS else "unavailable"
-    return (fail if op.f in READ_OPERATIONS else info)(op, [code, name])
+    complete = fail if op.f in READ_OPERATIONS else info
+    return complete(op, [code, name])
 
 
 def _error_code(reply: KazooReply) -> str:
@@ -513,8 +523,11 @@ async def _read_tree(client: ExternalClient) -> dict[str, Any]:
         for completion in (data, children):
             if completion.type != "ok":
                 raise OSError(f"{completion.f} {path}: {completion.error}")
-        znodes[path] = [data.value[0], data.value[1]["version"]]
-        pending += [f"{path.rstrip('/')}/{name}" for name in children.value[0]]
+
+        content, stat = data.value
+        child_names, _ = children.value
+        znodes[path] = [content, stat["version"]]
+        pending += [f"{path.rstrip('/')}/{name}" for name in child_names]
     return znodes
 
 
@@ -536,7 +549,9 @@ def _kazoo_serialization() -> Any:
 
 
 def _server_id(node: NodeId) -> int:
-    return int(node[len(node.rstrip("0123456789")) :] or 1)
+    """Return the number at the end of a node's name, or 1 if there is none."""
+    digits = node.removeprefix(node.rstrip("0123456789"))
+    return int(digits) if digits else 1
 
 
 def _register_path(op: Op) -> str:

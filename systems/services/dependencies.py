@@ -79,10 +79,12 @@ def find_start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
         for path, other in _declared_dependencies(("services", name, "depends_on"), spec)
         if other not in services
     )
+
     for name, service in services.items():
         for other in _referenced_services(service, services.keys() - {name}):
             if not _depends_transitively(dependencies, other, name):
                 dependencies[name].append(other)
+
     sorter = TopologicalSorter(dependencies)
     try:
         sorter.prepare()
@@ -91,6 +93,7 @@ def find_start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
         message = f"the dependencies form a cycle: {' -> '.join(cycle)}"
         path = ("services", cycle[0], "depends_on")
         raise OptionError(path, message, OptionCode.CONFLICT) from None
+
     groups = []
     while sorter.is_active():
         ready = sorter.get_ready()

@@ -136,12 +136,15 @@ class ServiceGroup(MultiServiceSystem):
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
         """Select the service that clients connect to. See `MultiServiceSystem`."""
         with_clients = [name for name in self._programs if self._adapters[name].supports]
-        service = service or [*with_clients, *self._programs, *self.services][0]
+        if not service:
+            by_preference = [*with_clients, *self._programs, *self.services]
+            service = by_preference[0]
         if service not in self.services:
             raise unknown_service_error(("service",), service, self.services)
         for name, other in self._adapters.items():
             if isinstance(other, BuiltInDatabase):  # Otherwise the application owns the schema.
                 other.serves_workload = name == service and uses_builtin_clients
+
         adapter = self._adapters[service]
         self.name = service if len(self._adapters) > 1 else adapter.name
         self.nodes = tuple(adapter.nodes)
@@ -166,7 +169,8 @@ class ServiceGroup(MultiServiceSystem):
             and self._adapters[name].node_settings.ports
         ]
         applications = [name for name in listening if name in self._programs]
-        return [*applications, *listening, *self.services][0]
+        by_preference = [*applications, *listening, *self.services]
+        return by_preference[0]
 
     def list_http_programs(self) -> list[str]:
         """Return the services that are programs and may accept HTTP requests."""
@@ -209,6 +213,7 @@ class ServiceGroup(MultiServiceSystem):
             raise unknown_service_error(("service",), requested, known)
         if kind is RequestKind.RUN:
             return requested or self._service_by_node.get(request.node, "")
+
         protocols = {name: self._accepted_request_kinds(name) for name in self.services}
         capable = [name for name in protocols if kind in protocols[name]]
         if requested:
@@ -216,6 +221,7 @@ class ServiceGroup(MultiServiceSystem):
                 message = f"{requested} does not accept {kind} requests"
                 raise OptionError(("service",), message, OptionCode.UNSUPPORTED)
             return requested
+
         # A request goes to a stub only if it names the stub.
         capable = [name for name in capable if name not in self.stubs]
         candidates = [name for name in capable if len(protocols[name]) == 1] or capable
@@ -257,16 +263,15 @@ class ServiceGroup(MultiServiceSystem):
                 for name in names
                 if name not in self._oneshot_jobs
             ]
-            for i in range(max(map(len, service_stages), default=1)):
-                together = [
-                    node
-                    for stage_list in service_stages
-                    for stage in stage_list[i : i + 1]
-                    for node in stage
-                ]
-                stages.append(
-                    [*together, *(name for name in names if name in self._oneshot_jobs and not i)]
-                )
+            # The services of a group go through their stages together. Jobs join the first stage.
+            for index in range(max(map(len, service_stages), default=1)):
+                stage: list[NodeId] = []
+                for stage_list in service_stages:
+                    if index < len(stage_list):
+                        stage += stage_list[index]
+                if index == 0:
+                    stage += [name for name in names if name in self._oneshot_jobs]
+                stages.append(stage)
         return stages
 
     def url_placeholders(self, addresses: NodeAddresses) -> dict[str, str]:
@@ -310,9 +315,11 @@ class ServiceGroup(MultiServiceSystem):
         Each service has a separate leader, so each gets a different `Role.group`.
         """
         role = await fetch_role(self.service_of(node.name), node)
+        if role is None:
+            return None
         groups = [name for name in self.services if self._adapters[name].roles]
         name = self._service_by_node[node.name]
-        return role and replace(role, group=groups.index(name) if name in groups else len(groups))
+        return replace(role, group=groups.index(name) if name in groups else len(groups))
 
     async def dump(self, node: NodeAddress) -> Any:
         """Return a node's data, or None unless it is in the service that clients connect to."""

@@ -217,6 +217,7 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
                         program=command[0],
                     )
                 await asyncio.sleep(STARTUP_POLL_INTERVAL_S)
+
         file = os.fdopen(write_fd, "wb", 0)
         write_fd = -1
         loop = asyncio.get_running_loop()

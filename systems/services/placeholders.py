@@ -131,12 +131,13 @@ def render_argv(command: Sequence[str | int], placeholders: PlaceholderValues) -
         repeated_name = next(
             (name for name in REPEAT_PLACEHOLDER.findall(argument) if name in placeholders), ""
         )
-        variants = (
-            [{**placeholders, repeated_name: text} for text in placeholders[repeated_name]]
-            if repeated_name
-            else [placeholders]
-        )
-        argv += [render_text(argument, variant) for variant in variants]
+        if repeated_name:
+            argv += [
+                render_text(argument, {**placeholders, repeated_name: text})
+                for text in placeholders[repeated_name]
+            ]
+        else:
+            argv.append(render_text(argument, placeholders))
     return argv
 
 
@@ -144,11 +145,10 @@ def empty_placeholders(
     services: Mapping[str, Sequence[NodeId]], *, has_tls_stub: bool
 ) -> dict[str, str]:
     """Map the name of each placeholder of these services, such as `db_host`, to ""."""
-    return ({CA_FILE_PLACEHOLDER: ""} if has_tls_stub else {}) | {
-        placeholder: ""
-        for name, nodes in services.items()
-        for placeholder in make_service_placeholders(name, nodes)
-    }
+    placeholders = [CA_FILE_PLACEHOLDER] if has_tls_stub else []
+    for name, nodes in services.items():
+        placeholders.extend(make_service_placeholders(name, nodes))
+    return dict.fromkeys(placeholders, "")
 
 
 def make_service_placeholders(
@@ -163,10 +163,14 @@ def make_service_placeholders(
     node_urls = {node.replace("-", "_"): (urls or {}).get(node, "") for node in nodes}
     url = next(iter(node_urls.values()), "")
     parts = urlsplit(url)
-    host, port = (parts.hostname, parts.port) if url else ("", "")
-    url_parts = {"": url, "_host": host, "_port": port, "_user": parts.username}
-    url_parts["_password"] = parts.password
-    url_parts["_name"] = parts.path.removeprefix("/") if parts.netloc else ""
+    url_parts = {
+        "": url,
+        "_host": parts.hostname,
+        "_port": parts.port,
+        "_user": parts.username,
+        "_password": parts.password,
+        "_name": parts.path.removeprefix("/") if parts.netloc else "",
+    }
     if parts.scheme == "amqp" and not url_parts["_name"]:
         url_parts["_name"] = "/"  # The default virtual host.
     return node_urls | {f"{prefix}{suffix}": str(text or "") for suffix, text in url_parts.items()}

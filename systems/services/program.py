@@ -173,13 +173,14 @@ class ProgramSystem(ExternalSystem):
             has_terms=True,
             simulation=SimulationSupport.PYTHON,
         )
+
         has_bootstrap_node = options.join or options.bootstrap_command
         commands = (self._command, self._resolve_command(options.bootstrap_command))
+        programs = [command[0] for command in commands if command]
         self.node_settings = NodeSettings(
             requirements=tuple(
                 HostRequirement(program)
-                for command in commands
-                for program in command[:1]
+                for program in programs
                 if not (self._cwd and "/" in program)
             ),
             backup_requirements=tuple(
@@ -208,16 +209,15 @@ class ProgramSystem(ExternalSystem):
                 role_timeout_s=_ROLE_COMMAND_TIMEOUT_S,
                 role_interval_s=_ROLE_COMMAND_INTERVAL_S,
             )
+
+        factory = self._client_factory
+        client = options.client
         self.client_settings = ClientSettings(
             library=self._sql.library if self._sql else None,
-            read_operations=self._client_factory.read_operations
-            if self._client_factory
-            else frozenset(),
-            keyless_operations=find_keyless_operations(options.client)
-            if options.client
-            else frozenset(),
+            read_operations=factory.read_operations if factory else frozenset(),
+            keyless_operations=find_keyless_operations(client) if client else frozenset(),
             timeout=options.timeout,
-            slow_start=bool(options.client and options.client.command),
+            slow_start=bool(client and client.command),
         )
 
     def _check_placeholders(self, ports: Mapping[str, int]) -> Iterator[OptionError]:
@@ -330,7 +330,9 @@ class ProgramSystem(ExternalSystem):
     def _environment_templates(self) -> Mapping[str, str]:
         """The variables from `env_file` and `environment`. Checking a saved run needs no files."""
         names = EnvironmentSources.__struct_fields__
-        return load_environment(EnvironmentSources(**{n: getattr(self._options, n) for n in names}))
+        return load_environment(
+            EnvironmentSources(**{name: getattr(self._options, name) for name in names})
+        )
 
     def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
         """Set the values of placeholders that refer to services, such as `{db}`.
@@ -444,27 +446,31 @@ class ProgramSystem(ExternalSystem):
             await self._http_get(node, self._healthcheck.get)
         if not await self._poll_bootstrap_step("healthcheck", self._healthcheck.command, node):
             return False
+
         if self._is_restored:
             if self._sql and self._sql.node in ("", node.name):
                 await self._sql.check_login(node)
             return True
-        if node.name != self.node_settings.bootstrap_node and not await self._poll_bootstrap_step(
-            "join", options.join, node
-        ):
+
+        must_join = node.name != self.node_settings.bootstrap_node
+        if must_join and not await self._poll_bootstrap_step("join", options.join, node):
             return False
+
         receives_sql_clients = self._sql and self._sql.node in ("", node.name)
         # Skip the login if there is a `post_start`, which may create the user.
         if self._sql and receives_sql_clients and not options.post_start:
             await self._sql.check_login(node)
+
         self._members.add(node.name)
         if len(self._members) < len(self.nodes):
             return True
         if not await self._poll_bootstrap_step("post_start", options.post_start, node):
             return False
-        setup = self._sql and partial(
-            self._sql.run_setup, self._listen_addresses[self._sql.node or self.nodes[0]]
-        )
-        return not setup or await self._bootstrap_tasks.poll_task("client.sql.setup", setup)
+        if not self._sql:
+            return True
+        setup_node = self._listen_addresses[self._sql.node or self.nodes[0]]
+        setup = partial(self._sql.run_setup, setup_node)
+        return await self._bootstrap_tasks.poll_task("client.sql.setup", setup)
 
     async def _poll_bootstrap_step(
         self, name: str, step: HttpRequest | CommandArgv | None, node: NodeAddress
@@ -508,6 +514,7 @@ class ProgramSystem(ExternalSystem):
             response, _ = parse_body(await self._run_command(node, role.command, public))
         else:
             response = await self._http_get(node, role.get)
+
         reported = select_path(response, render_text(role.name, placeholders))
         name = str(reported)
         if isinstance(reported, bool) and name not in role.names:
@@ -517,6 +524,7 @@ class ProgramSystem(ExternalSystem):
             render_text(reported_name, placeholders): role_name
             for reported_name, role_name in role.names.items()
         }
+        # If the names have placeholders, such as `{node}`, an unknown answer names another node.
         fallback = name if names.keys() == role.names.keys() else "follower"
         return Role(names.get(name, fallback), int(epoch))
 

@@ -106,8 +106,8 @@ class StubService(Options):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each invalid host, and if an HTTP stub has `tls: starttls`."""
         for host in self.hosts:
-            match = re.fullmatch(r"([^:]+)(?::([1-9][0-9]{0,4}))?", host)
-            if not (match and is_stub_host(match[1]) and int(match[2] or 0) < 1 << 16):
+            match = re.fullmatch(r"(?P<name>[^:]+)(?::(?P<port>[1-9][0-9]{0,4}))?", host)
+            if not (match and is_stub_host(match["name"]) and int(match["port"] or 0) <= 65535):
                 message = (
                     f"expected a name such as api.example.com or api.example.com:8443, but got "
                     f"{host!r}; a stub cannot take a URL, a wildcard, an IP address or localhost"

@@ -111,15 +111,19 @@ class StubSystem(ExternalSystem):
             self.port_tls = {name: self._choose_tls(name, port) for name, port in ports.items()}
 
     def _choose_tls(self, name: str, port: int) -> PortTls:
+        """Return how a port offers TLS: always (True), on request, or as the caller chooses."""
         if not self.is_smtp:
             return "optional"
         if name == "client" or port not in SMTP_STUB_PORTS.values():
             return self.tls or "starttls"
-        return port == SMTP_STUB_PORTS[True] or "starttls"
+        uses_implicit_tls = port == SMTP_STUB_PORTS[True]
+        return True if uses_implicit_tls else "starttls"
 
     def url(self, node: NodeAddress) -> str:
         """Return the base URL of the stub."""
-        scheme = ("smtp" if self.is_smtp else "http") + ("s" if self.tls is True else "")
+        scheme = "smtp" if self.is_smtp else "http"
+        if self.tls is True:
+            scheme += "s"
         return f"{scheme}://{node.endpoint('client')}"
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
@@ -158,6 +162,7 @@ class StubSystem(ExternalSystem):
         key_location = route.idempotency_key if route else None
         key = _find_idempotency_key(call, key_location) if key_location else None
         call = replace(call, headers=_redact_headers(call.headers, key_location))
+
         if call.route is None or route is None:
             message = f"the stub {self.name} has no route for {call.method} {call.path}"
             content = {"error": message, "routes": list(self.routes)}
@@ -172,6 +177,7 @@ class StubSystem(ExternalSystem):
             self._next_unique += 1
             if key is not None:
                 self._replies[call.route, key] = reply
+
         status = reply.response.status
         call = replace(
             call,
@@ -236,7 +242,7 @@ def _compile_route(route: str) -> re.Pattern[str]:
     >>> _compile_route("GET /users/{id}.json").fullmatch("GET /users/7.json")["id"]
     '7'
     """
-    parts = PATH_PARAMETER.split(route)
+    parts = PATH_PARAMETER.split(route)  # Literal text and parameter names alternate.
     parts[::2] = (
         re.escape("/".join(_escape_slashes(unquote(segment)) for segment in literal.split("/")))
         for literal in parts[::2]
@@ -253,7 +259,7 @@ def _check_routes(routes: Mapping[str, StubRoute]) -> Iterator[OptionError]:
         shape = PATH_PARAMETER.sub("\0", name)
         if re.search(r"[{}*]|/:\w", shape):
             yield OptionError((name,), "write a path parameter as {name}, as in /charges/{id}")
-        if len({*parameters, "unique"}) <= len(parameters):
+        if "unique" in parameters or len(set(parameters)) < len(parameters):
             message = "each path parameter needs a distinct name, other than `unique`"
             yield OptionError((name,), message, OptionCode.CONFLICT)
         if (first := by_shape.setdefault(shape, name)) != name:
@@ -350,7 +356,8 @@ def _parse_json(body: bytes) -> Any:
 
 
 def _parse_float(digits: str) -> float | str:
-    return number if math.isfinite(number := float(digits)) else digits
+    number = float(digits)
+    return number if math.isfinite(number) else digits
 
 
 def _parse_integer(digits: str) -> int | str:
@@ -375,18 +382,18 @@ def _group_fields(fields: Iterable[tuple[str, str]]) -> dict[str, Any]:
     grouped: dict[str, list[str]] = {}
     for name, value in fields:
         grouped.setdefault(name, []).append(value)
-    return {name: values if values[1:] else values[0] for name, values in grouped.items()}
+    return {name: values if len(values) > 1 else values[0] for name, values in grouped.items()}
 
 
 def _redact_headers(headers: Mapping[str, str], key_location: str | None) -> dict[str, str]:
     """Replace the values of headers whose names suggest a credential."""
     key_header = (key_location or "").lower().removeprefix("headers.")
-    return {
-        name: REDACTED
-        if is_secret_stub_header(name) and name != key_header and "idempoten" not in name
-        else value
-        for name, value in headers.items()
-    }
+    redacted = dict(headers)
+    for name in headers:
+        is_idempotency_key = name == key_header or "idempoten" in name
+        if is_secret_stub_header(name) and not is_idempotency_key:
+            redacted[name] = REDACTED
+    return redacted
 
 
 def _select_field(call: StubCall, name: str) -> Any:

@@ -25,6 +25,7 @@ def parse_mail(service: str, mail: StubMail) -> StubCall:
             attachments.append(_replace_surrogates(name))
         elif part.get_content_maintype() == "text":
             bodies.setdefault(part.get_content_subtype(), _decode_text(part))
+
     fields = {
         "to": list(map(_replace_surrogates, mail.recipients)),
         "subject": headers.get("subject", ""),
