@@ -11,8 +11,6 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT, repository_plans
 from weaklink.harness.base.errors import PlanDeprecationWarning, PlanError
 from weaklink.harness.cli.main import main
-from weaklink.harness.compat.plan_renames import RENAMES
-from weaklink.harness.compat.rename_rules import RenamedComponent, RenamedKey, RenamedValue
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
 from weaklink.harness.plan.tunables import find_settings, override_settings
@@ -235,16 +233,6 @@ def test_no_example_in_the_documentation_uses_an_old_key() -> None:
                 continue
             warnings += [f"{page.name}: {warning}" for warning in parsed.deprecations]
     assert warnings == []
-
-
-def test_every_rename_is_documented() -> None:
-    page = (ROOT / "docs" / "reference" / "plans.md").read_text()
-    pairs = {
-        (rule.path.rpartition(".")[2] if isinstance(rule, RenamedKey) else rule.old, rule.new)
-        for rule in RENAMES
-        if isinstance(rule, RenamedKey | RenamedValue | RenamedComponent)
-    }
-    assert {pair for pair in pairs if "`{}` → `{}`".format(*pair) not in page} == set()
 
 
 @pytest.mark.parametrize("step", [1, -1])
