@@ -232,6 +232,12 @@ def test_listings_equal_their_files() -> None:
         assert text == (ROOT / path).read_text(), path
 
 
+def test_every_tutorial_says_whether_it_needs_a_clone() -> None:
+    for page in ROOT.glob("docs/tutorials/*.md"):
+        introduction = page.read_text().partition("\n## ")[0]
+        assert "need a clone of the repository" in introduction, page
+
+
 def heading_anchors(page: Path) -> set[str]:
     headings = re.findall(r"^#+ (.*)$", CODE_BLOCK.sub("", page.read_text()), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
