@@ -2,6 +2,10 @@
 
 `load_plan` and `find_plan_errors` never import user code, so they are safe for untrusted plans. The
 functions that build a plan import the `module:factory` components that it names.
+
+Validation reports all errors at once, but skips the checks that depend on an invalid part. For
+example, targets and queries need a valid system, `ops` and `expect` need a valid workload, and a
+fault needs valid options before it is checked against the system and the driver.
 """
 
 from __future__ import annotations
