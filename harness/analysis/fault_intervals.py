@@ -152,9 +152,12 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     remaining = report.get("remaining")
     request = invocation.value if isinstance(invocation.value, dict) else {}
     is_step = invocation.f == "start-step"
-    delays = (
-        (request.get("delay"), completion and report.get("delay")) if "package" in request else ()
-    )
+    delays = []
+    if "package" in request:
+        delays.append(request.get("delay"))
+        if completion is not None:
+            delays.append(report.get("delay"))
+
     return NemesisEvent(
         f=invocation.f,
         kind=str(report.get("fault") or (kind.name if kind else invocation.f)),
@@ -205,6 +208,7 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
     kinds = {event.f: find_fault_kind(event.f) for event in events}
     if for_display and not any(event.state or event.package for event in events):
         kinds = {f: infer_fault_kind(f, kinds.keys()) for f in kinds}
+
     active: dict[tuple[FaultKind, str], list[NemesisEvent]] = {}
     faults: list[FaultInterval] = []
     for event in events:
@@ -223,12 +227,16 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
             end = event.completed_at if event.completed_at is not None else event.invoked_at
             nodes = set(event.nodes)
             starts = active.pop(key, [])
-            active[key] = [s for s in starts if nodes and nodes.isdisjoint(s.nodes or nodes)]
+            # A fault stays active only if both operations name nodes, and have none in common.
+            active[key] = [
+                start for start in starts if nodes and start.nodes and nodes.isdisjoint(start.nodes)
+            ]
             faults += [
                 _make_fault_interval(start, kind, end, True)
                 for start in starts
                 if start not in active[key]
             ]
+
     history_end = history.end_time if history.is_time_ordered else max(history.times)
     faults += [
         _make_unhealed_interval(start, kind, history_end)
@@ -416,22 +424,23 @@ def find_epoch_intervals(history: History) -> list[FaultInterval]:
     reports = [(op, role) for op in history.observations("role") if (role := parse_role_report(op))]
     if not any(epoch for _, (_, epoch, _) in reports):
         return _find_role_intervals(history, [(op, name) for op, (name, _, _) in reports])
+
     groups = {group for _, (_, _, group) in reports}
     unit = "group" if any(name == "leader" for _, (name, _, _) in reports) else "chain"
     prefixes = {group: f"{unit} {group}, " if len(groups) > 1 else "" for group in groups}
+
     epochs: list[FaultInterval] = []
     current: dict[int, tuple[int, Nanos, dict[str, str]]] = {}  # group: (epoch, start, roles)
     for op, (name, epoch, group) in reports:
-        previous = current.get(group)
-        if previous is None or epoch > previous[0]:
-            epochs += (
-                [_make_epoch_interval(group, prefixes[group], previous, op.time)]
-                if previous
-                else []
-            )
-            previous = current[group] = (epoch, op.time, {})
-        if epoch == previous[0] and name in LEADING_ROLES:
-            previous[2].setdefault(name, str(op.node))
+        current_epoch, _, leaders = current.setdefault(group, (epoch, op.time, {}))
+        if epoch < current_epoch:  # The node is behind.
+            continue
+        if epoch > current_epoch:
+            epochs.append(_make_epoch_interval(group, prefixes[group], current[group], op.time))
+            leaders = {}
+            current[group] = (epoch, op.time, leaders)
+        if name in LEADING_ROLES:
+            leaders.setdefault(name, str(op.node))
     epochs += [
         _make_epoch_interval(group, prefixes[group], last, history.end_time)
         for group, last in current.items()

@@ -202,6 +202,7 @@ def assess_elements(
         assessment = _describe_invented(prop, tally, _select(values, invented))
     else:
         assessment = HOLDS
+
     is_certain = lost or (duplicated and not tally.values_repeat)
     if baseline is None and assessment is not HOLDS and not is_certain:
         assessment = _without_baseline(assessment)

@@ -281,6 +281,7 @@ def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptin
     description = "an empty list" if wants_empty else "a list that is not empty"
     is_text = answer.is_text and query.kind != RequestKind.REDIS
     is_zero_text = is_text and (value == "false" or parse_like(value, 0) == 0)
+
     if answer.path_missing:
         if_known = None if wants_empty else _check_emptiness(_NOTHING, expect)
     elif isinstance(value, (int, float)) or is_zero_text:
@@ -294,6 +295,7 @@ def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptin
         if_known = _check_emptiness(answer, expect) if wants_empty else None
     else:
         return _check_emptiness(answer, expect)
+
     has_list = result_shapes.find_matching_path(value, (), wants_list=True) or answer.path_missing
     advice = "" if has_list else "select a member with `value_path`, and expect its value"
     return result_shapes.shape_error(
@@ -430,16 +432,24 @@ def _assess_lookups(
     ]
     for index, question in _question_records(prop, lookups, assessments, control).items():
         assessments[index] = question
+
     has_shape = any(assessment.has_shape for assessment in assessments)
     problems = [
         (lookup, resolved)
         for lookup, assessment in zip(lookups, assessments, strict=True)
         if (resolved := assessment.resolve(is_shape_known=has_shape)).code
     ]
+
+    lost = [
+        lookup for lookup, found in problems if found.code is FindingCode.PROPERTY_ITEMS_MISSING
+    ]
+    wrong = [
+        (lookup, found) for lookup, found in problems if found.status is AssessmentStatus.WRONG
+    ]
     combined = HOLDS
-    if lost := [i for i, found in problems if found.code is FindingCode.PROPERTY_ITEMS_MISSING]:
+    if lost:
         combined = _describe_lost_lookups(prop, lost, len(lookups))
-    elif wrong := [pair for pair in problems if pair[1].status is AssessmentStatus.WRONG]:
+    elif wrong:
         combined = _describe_wrong_lookups(prop, wrong, len(lookups))
     elif problems:
         _, first = min(problems, key=lambda pair: pair[1].status is AssessmentStatus.FAILED)

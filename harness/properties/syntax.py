@@ -465,16 +465,19 @@ def _parse_property(
     if written is None:
         assert options.python is not None
         return PythonProperty(options.name, options.python)
+
     kind = PropertyKind.ALWAYS if options.always else PropertyKind.EVENTUALLY
     position, query = _find_query(written)
     requests = [
         {key: getattr(request, key) for key in _REQUEST_KEYS}
         for request in (written if isinstance(written, list) else [written])
     ]
-    requests = rename_login_references(requests) if has_login else requests
+    if has_login:
+        requests = rename_login_references(requests)
     if query.expect is UNSET:
         requests[-1]["value_path"] = EXIT_STATUS
     *preceding, last = _strip_operation_names(requests)
+
     query_request: ServiceRequest
     if query.selector:
         query_request = StubQuery(**last, applied=query.applied, received=query.received)
@@ -483,6 +486,7 @@ def _parse_property(
         query_request = ChainedQuery(**last, preceding=chain)
     else:
         query_request = ServiceRequest(**last)
+
     request = requests if position else requests[0]
     parsed = QueryProperty(
         name=options.name,

@@ -144,6 +144,7 @@ def attribute_verdict(
         )
     if outcome.verdict == Verdict.UNKNOWN:
         return _attribute_unknown(check_name, outcome)
+
     note_codes = {note.code for note in notes}
     if NoteCode.UNCONFIRMED_VIOLATION in note_codes or (
         anomaly is not None and anomaly.verified is False
@@ -151,6 +152,7 @@ def attribute_verdict(
         return FailureAttribution(
             HARNESS, "Two of Weaklink's own checks disagree. Please report it."
         )
+
     applied_faults = {event.f for event in nemesis_events(history) if event.state == "installed"}
     if (
         check_name == "node-crashes"
@@ -164,6 +166,7 @@ def attribute_verdict(
         return FailureAttribution(
             MACHINE, "This check depends on timing, and the machine stalled during the run."
         )
+
     misuse_notes = [
         note for note in warn_uniform_failures(history) if note.code != NoteCode.NODE_ALWAYS_FAILED
     ]
@@ -173,6 +176,7 @@ def attribute_verdict(
             "Requests fail even without faults, so clients may be misconfigured: "
             f"{misuse_notes[0]}",
         )
+
     reason = _explain_system_failure(check_name, outcome, anomaly)
     if severe_faults := sorted({_SEVERE_FAULTS[f] for f in applied_faults if f in _SEVERE_FAULTS}):
         reason += (
@@ -264,21 +268,23 @@ def find_ruled_out_causes(
         name: outcome.verdict for name, outcome in outcomes.items() if not outcome.is_disabled
     }
     fault_starts = [
-        e
-        for e in nemesis_events(history)
-        if (kind := find_fault_kind(e.f)) and e.f in kind.start_ops
+        event
+        for event in nemesis_events(history)
+        if (kind := find_fault_kind(event.f)) and event.f in kind.start_ops
     ]
     if not fault_starts:
-        yield from ["No fault was injected."] if outcomes else []
+        if outcomes:
+            yield "No fault was injected."
     elif (
         anomaly is not None and anomaly.verified and anomaly.window[1] < fault_starts[0].invoked_at
     ):
         yield "The anomaly occurred before the first fault began."
     elif verdicts.get("faults-applied") == Verdict.VALID and all(
-        e.state == "installed" for e in fault_starts
+        event.state == "installed" for event in fault_starts
     ):
         count = pluralize(len(fault_starts), "fault")
         yield f"Every injected fault was confirmed to have taken effect ({count})."
+
     if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clock skew did not distort the history: one fault-free clock timed all operations."
     if anomaly is not None and anomaly.verified:
@@ -288,11 +294,12 @@ def find_ruled_out_causes(
         )
     if verdicts.get("node-crashes") == Verdict.VALID:
         yield "No node exited unexpectedly."
-    is_harness_healthy = not any(
+
+    has_checker_crashed = any(
         outcome.has_code(FindingCode.CHECKER_CRASHED) for outcome in outcomes.values()
     )
     is_harness_healthy = (
-        is_harness_healthy
+        not has_checker_crashed
         and verdicts.get("node-crashes") != Verdict.UNKNOWN
         and Verdict.INVALID in verdicts.values()
     )
@@ -302,6 +309,7 @@ def find_ruled_out_causes(
         yield f"The harness shows no sign of a problem: no checker crashed, and {stall}."
     if trace is not None:
         yield "The run is deterministic: a rerun with the same seed matched up to the failure."
+
     passed_checks = [
         check_name
         for check_name, verdict in verdicts.items()
@@ -309,9 +317,6 @@ def find_ruled_out_causes(
         and check_name not in ("faults-applied", "node-crashes", "stats", EVIDENCE_CHECK)
     ]
     if passed_checks:
-        until = (
-            " until the run was stopped"
-            if verdicts.get(INVARIANTS_CHECK) == Verdict.INVALID
-            else ""
-        )
+        was_stopped = verdicts.get(INVARIANTS_CHECK) == Verdict.INVALID
+        until = " until the run was stopped" if was_stopped else ""
         yield f"These other checks passed{until}: {', '.join(passed_checks)}."

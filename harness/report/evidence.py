@@ -78,7 +78,7 @@ def _count_faults(
 ) -> tuple[FaultCount, ...]:
     """Count the faults by name and target, in the order of their first occurrence."""
     links = {
-        package: " ".join(f"{a}<->{b}" for a, b in spec.options["links"])
+        package: " ".join(f"{left}<->{right}" for left, right in spec.options["links"])
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
         if spec.name in ("partition", "packet", "slow", "http", "reset")
         and spec.options.get("links")

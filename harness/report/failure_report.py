@@ -504,25 +504,30 @@ def _build_cluster_state(
             nodes.add(op.node)
             if op.process == WATCH and op.f == "role" and op.time <= end:
                 roles[op.node] = op.value if isinstance(op.value, list) else [op.value]
-    active_faults = [f for f in faults if f.start <= end and (f.end > start or not f.ended)]
+
     active_faults = [
-        fault for fault in active_faults if not _is_pause_ended_by_kill(fault, faults, start)
+        fault
+        for fault in faults
+        if fault.start <= end
+        and (fault.end > start or not fault.ended)
+        and not _is_pause_ended_by_kill(fault, faults, start)
     ]
+    for fault in active_faults:
+        if NODE_STATUS_BY_FAULT.get(fault.f) == "down" and (fault.end > end or not fault.ended):
+            for node in fault.nodes:
+                roles.pop(node, None)
+
     names = sorted(nodes, key=lambda node: (node.rstrip("0123456789"), len(node), node))
     states = []
     for node in names:
-        down_faults = [
-            f
-            for f in active_faults
-            if NODE_STATUS_BY_FAULT.get(f.f) == "down" and (f.end > end or not f.ended)
-        ]
-        is_down = any(node in fault.nodes for fault in down_faults)
-        role, term, *_ = [*(() if is_down else roles.get(node, ())), None, None]
-        peers = [n for n in names if n.rstrip("0123456789") == node.rstrip("0123456789")]
+        report = roles.get(node, ())
+        role = report[0] if report else None
+        term = report[1] if len(report) > 1 else None
+        peers = [name for name in names if name.rstrip("0123456789") == node.rstrip("0123456789")]
         node_faults = tuple(
-            NODE_STATUS_BY_FAULT.get(f.f, f.name)
-            for f in active_faults
-            if node in unavailable_nodes(f, peers)
+            NODE_STATUS_BY_FAULT.get(fault.f, fault.name)
+            for fault in active_faults
+            if node in unavailable_nodes(fault, peers)
         )
         has_term = isinstance(term, int) and term > 0
         states.append(

@@ -92,22 +92,27 @@ def build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str
     """
     kind = find_fault_kind(event.f)
     is_start = kind is not None and event.f in kind.start_ops
-    skipped_class = "bad" if is_start else ""  # A skipped end operation is harmless.
-    css_class = {"installed": "good", "healed": "good", "skipped": skipped_class}.get(
-        event.state, ""
-    )
+    if event.state in ("installed", "healed"):
+        css_class = "good"
+    elif event.state == "skipped" and is_start:  # A skipped end operation is harmless.
+        css_class = "bad"
+    else:
+        css_class = ""
+
     state = FAULT_STATE_LABELS.get(event.state) or (
         "done" if event.completed_at is not None else "never completed"
     )
     if event.delay:
         state += f" ({event.lateness})"
+    description = event.description
+    if event.trigger:
+        description += f", when {event.trigger}"
+
     return {
         "time": format_time(event.invoked_at),
         "f": event.f,
         "color": get_fault_color(kind.name if kind else ""),
-        "description": f"{event.description}, when {event.trigger}"
-        if event.trigger
-        else event.description,
+        "description": description,
         "state": f"{state}: {event.reason}" if event.reason else state,
         "tone": css_class,
         "evidence": format_evidence(event.evidence),

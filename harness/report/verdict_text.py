@@ -171,12 +171,11 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
     shown = [row for row in rows if row.name not in AUXILIARY_CHECKS or row.name in unexpected]
     if stopped and rows[0] not in shown:
         shown = [rows[0], *shown]  # The violation was expected, but it ended the run.
-    parts = [
-        f"{describe_verdict_row(r)} until then"
-        if stopped and r.verdict == Verdict.VALID
-        else describe_verdict_row(r)
-        for r in shown
-    ]
+
+    parts = []
+    for row in shown:
+        suffix = " until then" if stopped and row.verdict == Verdict.VALID else ""
+        parts.append(describe_verdict_row(row) + suffix)
     text = "; ".join(parts) or describe_pass(outcomes)
     css_classes = {row.css_class for row in rows}
     return text[:1].upper() + text[1:], "bad" if "bad" in css_classes else max(css_classes)
@@ -240,12 +239,12 @@ def tabulate_records(value: Any) -> list[list[Any]]:
     if not is_mapping and not isinstance(value, (list, tuple)):
         return []
     records = list(value.values()) if is_mapping else list(value)
-    if not records or not all(isinstance(r, Mapping) and r for r in records):
+    if not records or not all(isinstance(record, Mapping) and record for record in records):
         return []
     fields = list(records[0])
-    if any(list(r) != fields for r in records) or len(records) > 200:
+    if any(list(record) != fields for record in records) or len(records) > 200:
         return []
-    rows = [[r[field] for field in fields] for r in records]
+    rows = [[record[field] for field in fields] for record in records]
     if is_mapping:
         return [["", *fields], *([name, *row] for name, row in zip(value, rows, strict=True))]
     return [fields, *rows]

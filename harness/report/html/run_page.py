@@ -113,9 +113,11 @@ def write_run_page(
         tone = "unsure"
         error = PageAnomaly(sanitize_line(headline), history.end_time)
         views.insert(0, AnomalyView(error, failure.details))
+
     anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
     fault_events = list_display_events(history)
     outages = describe_outages(history)
+
     run = {
         "name": plan.name,
         "title": sanitize_line(plan.title),
@@ -143,6 +145,7 @@ def write_run_page(
         "notes": list(map(sanitize_line, notes)),
         "files": _list_run_files(run_dir),
     }
+
     records = load_node_records(run_dir, calls, next(iter(anomalies), None))
     heading = _Heading(plan.title or plan.name, sanitize_line(headline), tone)
     _write_page(run_dir, heading, history, calls, results, views, records, plots, run)

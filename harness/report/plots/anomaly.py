@@ -462,15 +462,15 @@ def compute_time_window(
     The range covers the operations in the counterexample and all `observation_times`, which are the
     times of events such as watch events. It extends to `anomaly.plot_until` if that is set.
     """
-    key_calls = [calls[i] for i in select_counterexample_ops(anomaly, calls)]
-    times = [call.invoke.time for call in key_calls] + [
-        e for c in key_calls if (e := get_return_time(c)) is not None
-    ]
-    times += (
-        observation_times
-        if anomaly.plot_until is None
-        else [*observation_times, anomaly.plot_until]
-    )
+    times = list(observation_times)
+    for index in select_counterexample_ops(anomaly, calls):
+        times.append(calls[index].invoke.time)
+        return_time = get_return_time(calls[index])
+        if return_time is not None:
+            times.append(return_time)
+    if anomaly.plot_until is not None:
+        times.append(anomaly.plot_until)
+
     first = min(times, default=anomaly.window[0])
     last = max(times, default=anomaly.window[1])
     padding = max((last - first) // 10, 1)

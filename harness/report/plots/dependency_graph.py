@@ -222,24 +222,31 @@ def _lay_out_clockwise(
     cycle. `area` is `(left, top, right, bottom)`. Returns each operation's box by history index.
     """
     left, top, right, bottom = area
-    widths = {n: min(_measure_node(calls[n]), (right - left) * 0.42) for n in nodes}
-    count = ceil(len(nodes) / 2) if len(nodes) > 1 else 0
+    widths = {node: min(_measure_node(calls[node]), (right - left) * 0.42) for node in nodes}
+    right_count = ceil(len(nodes) / 2) if len(nodes) > 1 else 0
     boxes: dict[int, BoundingBox] = {}
     if len(nodes) == 3 and cycle_length == 2:  # The cycle on top, the third node below.
-        count = 1
+        right_count = 1
         last = nodes[2]
         boxes[last] = BoundingBox((left + right) / 2, bottom, widths[last], _NODE_HEIGHT)
         top += (bottom - top) * 0.2
         nodes = nodes[:2]
         bottom = top
-    columns = ([*nodes[:1], *reversed(nodes[1 + count :])], list(nodes[1 : 1 + count]))
-    for column, is_right in zip(columns, (False, True), strict=True):
+
+    # The first node is at the top left. The others go down the right side, and up the left side.
+    right_column = list(nodes[1 : 1 + right_count])
+    left_column = [*nodes[:1], *reversed(nodes[1 + right_count :])]
+    for column, is_right in ((left_column, False), (right_column, True)):
         for i, node in enumerate(column):
-            w = widths[node]
-            x = right - w / 2 - 4 if is_right else left + w / 2 + 4
+            width = widths[node]
+            if len(nodes) == 1:
+                x = (left + right) / 2
+            elif is_right:
+                x = right - width / 2 - 4
+            else:
+                x = left + width / 2 + 4
             fraction = i / (len(column) - 1) if len(column) > 1 else 0.5
-            x = (left + right) / 2 if len(nodes) == 1 else x
-            boxes[node] = BoundingBox(x, top + (bottom - top) * fraction, w, _NODE_HEIGHT)
+            boxes[node] = BoundingBox(x, top + (bottom - top) * fraction, width, _NODE_HEIGHT)
     return boxes
 
 
@@ -247,14 +254,14 @@ def _compute_layout_cost(
     edges: Sequence[DependencyEdge], boxes: Mapping[int, BoundingBox]
 ) -> float:
     """Score a layout by its edges' crossings, overlaps with boxes and length. Lower is better."""
-    lines = [(boxes[e.source], boxes[e.target]) for e in edges]
+    lines = [(boxes[edge.source], boxes[edge.target]) for edge in edges]
     cost = 0.0
-    for i, (a, b) in enumerate(lines):
-        cost += abs(a.x - b.x) + abs(a.y - b.y)
-        cost += 400.0 * sum(_segments_intersect(a, b, c, d) for c, d in lines[i + 1 :])
-        samples = [(a.x + (b.x - a.x) * k / 8, a.y + (b.y - a.y) * k / 8) for k in range(1, 8)]
-        others = [box for box in boxes.values() if box not in (a, b)]
-        cost += 300.0 * sum(any(box.contains(p, 4) for p in samples) for box in others)
+    for i, (source, target) in enumerate(lines):
+        cost += abs(source.x - target.x) + abs(source.y - target.y)
+        cost += 400.0 * sum(_segments_intersect(source, target, *line) for line in lines[i + 1 :])
+        samples = _subdivide([(source.x, source.y), (target.x, target.y)], 8)[1:]
+        others = [box for box in boxes.values() if box not in (source, target)]
+        cost += 300.0 * sum(any(box.contains(point, 4) for point in samples) for box in others)
     return cost
 
 
@@ -364,18 +371,22 @@ def _route_edges(
     curves: list[list[Point]] = []
     detours = 0
     for edge in edges:
-        a = boxes[edge.source]
-        b = boxes[edge.target]
-        is_bidirectional = any(e.source == edge.target and e.target == edge.source for e in edges)
+        source = boxes[edge.source]
+        target = boxes[edge.target]
+        is_bidirectional = any(
+            other.source == edge.target and other.target == edge.source for other in edges
+        )
         bends = (
             (0.32, 0.45, 0.2) if is_bidirectional else (0.0, 0.18, -0.18, 0.32, -0.32, 0.5, -0.5)
         )
-        candidates = [_make_bezier_curve(a, b, bend) for bend in bends]
-        obstacles = [p for n, p in boxes.items() if n not in (edge.source, edge.target)]
+        candidates = [_make_bezier_curve(source, target, bend) for bend in bends]
+        obstacles = [box for node, box in boxes.items() if node not in (edge.source, edge.target)]
         unobstructed = [curve for curve in candidates if not _intersects_boxes(curve, obstacles)]
         if not unobstructed:
             detours += 1
-            unobstructed = [_route_around_boxes(a, b, obstacles, 7.0 + 4.0 * (detours % 3))]
+            unobstructed = [
+                _route_around_boxes(source, target, obstacles, 7.0 + 4.0 * (detours % 3))
+            ]
         curves.append(
             min(unobstructed, key=lambda curve: _compute_route_cost(curve, obstacles, curves, area))
         )
@@ -392,25 +403,25 @@ def _intersects_boxes(line: Sequence[Point], boxes: Sequence[BoundingBox]) -> bo
 
 
 def _route_around_boxes(
-    a: BoundingBox, b: BoundingBox, boxes: Sequence[BoundingBox], margin: float
+    source: BoundingBox, target: BoundingBox, boxes: Sequence[BoundingBox], margin: float
 ) -> list[Point]:
-    """Return the shortest polyline from `a` to `b` that stays `margin` points away from `boxes`.
+    """Return the shortest polyline between two boxes that stays `margin` points from `boxes`.
 
     Falls back to a straight line if there is no such path.
     """
     import networkx as nx
 
-    ends = [(a.x, a.y), (b.x, b.y)]
+    ends = [(source.x, source.y), (target.x, target.y)]
     corners = [
-        (box.x + i * (box.w / 2 + margin), box.y + j * (box.h / 2 + margin))
+        (box.x + x_sign * (box.w / 2 + margin), box.y + y_sign * (box.h / 2 + margin))
         for box in boxes
-        for i, j in product((-1, 1), repeat=2)
+        for x_sign, y_sign in product((-1, 1), repeat=2)
     ]
     graph: nx.Graph[Point] = nx.Graph()
     graph.add_nodes_from(ends)
-    for p, q in combinations([*ends, *corners], 2):
-        if not _intersects_boxes((p, q), boxes):
-            graph.add_edge(p, q, weight=dist(p, q))
+    for start, end in combinations([*ends, *corners], 2):
+        if not _intersects_boxes((start, end), boxes):
+            graph.add_edge(start, end, weight=dist(start, end))
     path = nx.dijkstra_path(graph, ends[0], ends[1]) if nx.has_path(graph, *ends) else ends
     return [*_subdivide(path, 8), ends[1]]
 
@@ -462,12 +473,9 @@ def _make_bezier_curve(a: BoundingBox, b: BoundingBox, curvature: float) -> list
 def _subdivide(curve: Sequence[Point], points_per_segment: int) -> list[Point]:
     """Resample a polyline with evenly spaced points on each segment."""
     return [
-        (
-            p[0] + (q[0] - p[0]) * k / points_per_segment,
-            p[1] + (q[1] - p[1]) * k / points_per_segment,
-        )
-        for p, q in pairwise(curve)
-        for k in range(points_per_segment)
+        (x0 + (x1 - x0) * step / points_per_segment, y0 + (y1 - y0) * step / points_per_segment)
+        for (x0, y0), (x1, y1) in pairwise(curve)
+        for step in range(points_per_segment)
     ]
 
 
@@ -523,23 +531,24 @@ def _draw_edge_label(
     """
     color = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[0]
     lines = wrap_to_width(_format_edge_label(edge), 118, _EDGE_FONT_SIZE, max_lines=3)
-    w = max(measure_text(line, _EDGE_FONT_SIZE) for line in lines) + 8
-    h = 10.5 * len(lines) + 4
+    width = max(measure_text(line, _EDGE_FONT_SIZE) for line in lines) + 8
+    height = 10.5 * len(lines) + 4
     left, top, right, bottom = area
 
     def cost(center: Point) -> float:
         x, y = center
-        box = BoundingBox(x, y, w, h)
+        box = BoundingBox(x, y, width, height)
         hidden = sum(box.overlap_area(other) for other in occupied)
-        crossed = sum(box.contains(p) for other_curve in other_curves for p in other_curve)
-        covered = sum(box.contains(p) for p in curve) / len(curve)
-        outside = max(left - (x - w / 2), 0) + max(x + w / 2 - right, 0)
-        outside += max(top - 36 - (y - h / 2), 0) + max(y + h / 2 - bottom - 32, 0)
-        offset = abs(x - curve[len(curve) // 2][0]) + abs(y - curve[len(curve) // 2][1])
+        crossed = sum(box.contains(point) for other_curve in other_curves for point in other_curve)
+        covered = sum(box.contains(point) for point in curve) / len(curve)
+        outside = max(left - (x - width / 2), 0) + max(x + width / 2 - right, 0)
+        outside += max(top - 36 - (y - height / 2), 0) + max(y + height / 2 - bottom - 32, 0)
+        middle_x, middle_y = curve[len(curve) // 2]
+        offset = abs(x - middle_x) + abs(y - middle_y)
         return hidden + 4 * crossed + 90 * max(covered - 0.35, 0) + 30 * outside + 0.1 * offset
 
-    x, y = min(_list_label_positions(curve, w, h), key=cost)
-    x = min(max(x, left + w / 2), right - w / 2)
+    x, y = min(_list_label_positions(curve, width, height), key=cost)
+    x = min(max(x, left + width / 2), right - width / 2)
     axes.text(
         x,
         y,
@@ -552,7 +561,7 @@ def _draw_edge_label(
         zorder=4,
         bbox={"facecolor": "white", "edgecolor": "none", "pad": 1.6, "alpha": 0.94},
     )
-    return BoundingBox(x, y, w, h)
+    return BoundingBox(x, y, width, height)
 
 
 def _list_label_positions(curve: Sequence[Point], w: float, h: float) -> list[Point]:

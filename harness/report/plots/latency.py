@@ -73,7 +73,7 @@ def plot_latency(
 ) -> None:
     """Plot latencies over time as an SVG file at `path`, downsampled to `max_points` points."""
     all_series = group_into_series(history.calls)
-    total = sum(len(s.start_times_s) for s in all_series)
+    total = sum(len(series.start_times_s) for series in all_series)
     samples = [
         _downsample(series, max_points // len(all_series) if total > max_points else total)
         for series in all_series
@@ -82,9 +82,11 @@ def plot_latency(
     note = pluralize(total, "operation") if total else "no operation finished"
     if shown_count < total:
         note = f"{shown_count:,} of {total:,} points shown; the quantiles use all points"
+
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
-    legend += [(color, _format_quantile(q)) for q, color in _QUANTILES]
+    legend += [(color, _format_quantile(quantile)) for quantile, color in _QUANTILES]
     heights = [170.0 if len(all_series) < 3 else 130.0] * max(len(all_series), 1)
+
     with use_plot_style():
         span = (0, find_activity_end(history))
         figure, axes = create_time_panels("Latency", note, faults, span, heights, legend)
@@ -164,17 +166,15 @@ def _draw_quantiles(panel: Axes, series: LatencySeries) -> None:
 
 def select_outages(fault_stalls: Sequence[FaultImpact], f: str) -> list[Outage]:
     """Return the longest outages of operation type `f` around faults, in time order."""
-    outages = {
-        o
-        for s in fault_stalls
-        for by_f in (s.at_start, s.at_end or {})
-        for g, o in by_f.items()
-        if g == f
-    }
+    outages = set()
+    for impact in fault_stalls:
+        for by_operation in (impact.at_start, impact.at_end):
+            if by_operation and f in by_operation:
+                outages.add(by_operation[f])
+
     long_outages = [outage for outage in outages if outage.length >= MIN_OUTAGE]
-    return sorted(
-        sorted(long_outages, key=lambda o: -o.length)[:MAX_OUTAGES], key=lambda o: o.start
-    )
+    longest = sorted(long_outages, key=lambda outage: -outage.length)[:MAX_OUTAGES]
+    return sorted(longest, key=lambda outage: outage.start)
 
 
 def _draw_outages(panel: Axes, outages: Sequence[Outage], end: int) -> None:

@@ -222,10 +222,11 @@ def _lay_out_bars(
     """Position a bar and a label for each call of one process, so that labels do not overlap."""
     spans = [_compute_x_range(call, time_to_x, right) for call in calls]
     occupied: list[tuple[int, float, float]] = []  # (row, x0, x1)
-    labels: dict[int, tuple[str, float, int]] = {}
+    labels: dict[int, tuple[str, float, int]] = {}  # (text, x, row). Row -1 is inside the bar.
     order = sorted(
         range(len(calls)), key=lambda i: (calls[i].invoke.index not in counterexample, i)
     )
+
     for i in order:
         is_bold = calls[i].invoke.index in counterexample
         text = names.get(calls[i].invoke.index) or format_call_label(calls[i])
@@ -239,7 +240,7 @@ def _lay_out_bars(
             continue
         for row in range(4 if is_bold else 1):
             label_x = _find_label_x(
-                label_width, (x0, x1), [t for t in occupied if t[0] == row], left, right
+                label_width, (x0, x1), [span for span in occupied if span[0] == row], left, right
             )
             if label_x is not None:
                 occupied.append((row, label_x, label_x + label_width))
@@ -249,11 +250,15 @@ def _lay_out_bars(
             # No row has space. Labels of the counterexample use an extra row, and others are
             # dropped.
             labels[i] = (text, max(left + label_width / 2, x0), 4) if is_bold else ("", x0, 0)
-    return [
-        OperationBar(call, *spans[i], is_open=get_return_time(call) is None, text=labels[i][0],
-            text_x=labels[i][1], text_row=labels[i][2])
-        for i, call in enumerate(calls)
-    ]  # fmt: skip
+
+    bars = []
+    for i, call in enumerate(calls):
+        text, text_x, row = labels[i]
+        is_open = get_return_time(call) is None
+        bars.append(
+            OperationBar(call, *spans[i], is_open=is_open, text=text, text_x=text_x, text_row=row)
+        )
+    return bars
 
 
 def _compute_x_range(

@@ -50,11 +50,12 @@ def plot_timeline(
     `concurrency` client threads has one row, even if its process number changed during the run.
     """
     calls = index_calls(history) if anomalies else {}
-    errors = [calls[a.violating_op] for a in anomalies if a.violating_op in calls]
+    errors = [calls[anomaly.violating_op] for anomaly in anomalies if anomaly.violating_op in calls]
     first_error = min(errors, key=lambda call: call.invoke.time, default=None)
     shown_calls = select_nearest_calls(
         history.calls, first_error.invoke.time if first_error else 0, max_ops
     )
+
     lanes = _assign_lanes(shown_calls, concurrency)
     lane_ids = sorted(set(lanes))
     rows = {name: i for i, name in enumerate(lane_ids)}
@@ -64,17 +65,20 @@ def plot_timeline(
             shown_calls[0].invoke.time,
             max(_get_end_time(call, history.end_time) for call in shown_calls),
         )
+
     legend = [(OUTCOME_COLORS[name], OUTCOME_LABELS[name]) for name in OUTCOME_COLORS]
-    legend += [(RED, "first error")] if first_error else []
+    if first_error:
+        legend.append((RED, "first error"))
     visible_marks = [
-        m
-        for m in build_marks(list_observations(history.ops), shown_calls)
-        if span[0] <= m.time <= span[1]
+        mark
+        for mark in build_marks(list_observations(history.ops), shown_calls)
+        if span[0] <= mark.time <= span[1]
     ]
     kinds = {mark.kind for mark in visible_marks}
     legend += [(MARK_COLORS[kind], MARK_LABELS[kind]) for kind in MARK_COLORS if kind in kinds]
     lane_height = _LANE_HEIGHT if len(lane_ids) <= 30 else _COMPACT_LANE_HEIGHT
     note = _format_op_count_note(len(shown_calls), len(history.calls), first_error is not None)
+
     with use_plot_style():
         height = max(lane_height * len(lane_ids), 40.0)
         figure, (panel,) = create_time_panels("Operations", note, faults, span, [height], legend)

@@ -139,7 +139,9 @@ def describe_operations(user_class: type[User]) -> tuple[PythonOperation, ...]:
     Raises:
         OptionError: If there are none, or one of them is invalid.
     """
-    members = {k: v for base in reversed(user_class.__mro__) for k, v in vars(base).items()}
+    members: dict[str, Any] = {}
+    for base in reversed(user_class.__mro__):
+        members.update(vars(base))
     marks = {name: mark for name, member in members.items() if (mark := _get_mark(member))}
     if not marks:
         problem = f"{user_class.__name__} has no method with the decorator @weaklink.operation"
@@ -147,6 +149,7 @@ def describe_operations(user_class: type[User]) -> tuple[PythonOperation, ...]:
     for hook in ("on_start", "on_stop"):
         if inspect.iscoroutinefunction(members[hook]):
             raise _definition_error(members[hook], f"{hook} must not use `async def`")
+
     operations = []
     for name, mark in marks.items():
         method = members[name]

@@ -78,9 +78,8 @@ def classify_operation(
     if outcome.type == OK:
         outcome = RequestOutcome(INFO)
     # A response to a read can give the code a URL for another client.
-    has_only_read = all(sent.is_read for sent in outcomes) and any(
-        sent.type == OK for sent in outcomes
-    )
+    has_success = any(sent.type == OK for sent in outcomes)
+    has_only_read = has_success and all(sent.is_read for sent in outcomes)
     if is_read_only:
         outcome = replace(outcome, type=FAIL)
     elif uses_other_clients or (has_only_read and not outcome.is_served):
@@ -89,7 +88,8 @@ def classify_operation(
         return outcome
 
     detail = assertion or describe_user_exception(error)
-    detail += f"; after {outcome.code}: {outcome.detail}" if outcome.code else ""
+    if outcome.code:
+        detail += f"; after {outcome.code}: {outcome.detail}"
     if assertion:
         return replace(outcome, code=ASSERTION_FAILED, detail=detail)
     return _explain_exception(
