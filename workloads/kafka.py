@@ -43,6 +43,7 @@ class ListBackedKafkaClient(OpAdapter):
         if op.f == "assign":
             self._next_offsets = {key: self._next_offsets.get(key, 0) for key in op.value}
             return ok(op, op.value)
+
         sends = [micro_op for micro_op in op.value if micro_op[0] == "send"]
         polled_keys = list(self._next_offsets) if len(sends) < len(op.value) else []
         micro_ops = [["r", key, None] for key in polled_keys]
@@ -51,6 +52,7 @@ class ListBackedKafkaClient(OpAdapter):
         response: Op = yield SubOp("txn", micro_ops)
         if response.type != OK:
             return propagate_failure(op, response)
+
         reads = [log or [] for f, _, log in response.value if f == "r"]
         polled = {}
         for key, log in zip(polled_keys, reads, strict=False):
@@ -62,7 +64,8 @@ class ListBackedKafkaClient(OpAdapter):
             ["send", key, [len(log) - 1, value]]
             for (_, key, value), log in zip(sends, reads[len(polled_keys) :], strict=True)
         ]
-        return complete_ok(op, [*([["poll", polled]] if polled_keys else []), *sent], response)
+        polls = [["poll", polled]] if polled_keys else []
+        return complete_ok(op, [*polls, *sent], response)
 
 
 class KafkaOpGenerator:

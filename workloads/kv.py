@@ -170,7 +170,11 @@ def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Rando
         supports_pinned_clients=True,
         final_generator=gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY),
         checkers=_select_checkers(options),
-        system_options={k: v for k, v in dump_options(options).items() if k in FORWARDED_OPTIONS},
+        system_options={
+            name: value
+            for name, value in dump_options(options).items()
+            if name in FORWARDED_OPTIONS
+        },
         roles=roles,
         supports_op_list=True,
     )

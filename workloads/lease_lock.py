@@ -58,20 +58,17 @@ class LeaseLockClient(OpAdapter):
         if op.f == "release":
             self._token = None
             released: Op = yield SubOp("unlock", key=op.key)
-            return (
-                complete_ok(op, {"requests": 1}, released)
-                if released.type == OK
-                else _propagate_failure(op, released)
-            )
+            if released.type != OK:
+                return _propagate_failure(op, released)
+            return complete_ok(op, {"requests": 1}, released)
+
         yield RecipeSleep(self.settings.hold_time)
         f = "write-locked" if self.settings.fenced else "write"
         value = [self._token, op.value]
         written: Op = yield SubOp(f, value, key=f"under-{op.key}")
-        return (
-            complete_ok(op, value, written)
-            if written.type == OK
-            else _propagate_failure(op, written)
-        )
+        if written.type != OK:
+            return _propagate_failure(op, written)
+        return complete_ok(op, value, written)
 
 
 def _propagate_failure(op: Op, response: Op) -> Op:

@@ -182,11 +182,9 @@ def _build_workload(
     source = RegisterOpGenerator(
         keys, RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio)), rng
     )
-    ops: Any = (
-        FeedbackGenerator(source, gen.to_generator(source))
-        if cas_ratio
-        else gen.to_generator(source)
-    )
+    ops: Any = gen.to_generator(source)
+    if cas_ratio:
+        ops = FeedbackGenerator(source, ops)
     ops, roles = route_reads(ops, options, keys, nodes, rng)
     model: Any = CasRegisterModel() if cas_ratio else RegisterModel()
     return Workload(

@@ -293,7 +293,11 @@ def find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:
         for event in nemesis_events(history)
         if event.f in ("upgrade", "roll-back") and event.state != "skipped"
     ]
-    ends = [b.invoked_at for a, b in pairwise(events) if (a.f, b.f) == ("upgrade", "roll-back")]
+    ends = [
+        second.invoked_at
+        for first, second in pairwise(events)
+        if (first.f, second.f) == ("upgrade", "roll-back")
+    ]
     if events and events[-1].f == "upgrade":
         ends.append(sys.maxsize)
     disturbed = find_disturbed_periods(history) if ends else []
@@ -382,12 +386,13 @@ def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) ->
     # Later entries win, so a node that is both down and partitioned counts as down.
     affected.sort(key=lambda fault_nodes: list(NODE_STATUS_BY_FAULT).index(fault_nodes[0].f))
     losses: list[QuorumLoss] = []
-    for start, end in pairwise(sorted({time for f, _ in affected for time in (f.start, f.end)})):
+    boundaries = {time for fault, _ in affected for time in (fault.start, fault.end)}
+    for start, end in pairwise(sorted(boundaries)):
         unavailable = {
-            n: NODE_STATUS_BY_FAULT[f.f]
-            for f, fault_nodes in affected
-            if f.start <= start and f.end >= end
-            for n in fault_nodes
+            node: NODE_STATUS_BY_FAULT[fault.f]
+            for fault, fault_nodes in affected
+            if fault.start <= start and fault.end >= end
+            for node in fault_nodes
         }
         if 2 * len(unavailable) < len(nodes):
             continue
@@ -410,9 +415,9 @@ def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
         minorities = [group for group in groups if 2 * (len(group) + ungrouped) <= len(nodes)]
         return [node for group in minorities for node in group]
     targets = [node for node in nodes if node in fault.nodes]
-    if fault.f != "start-partition":
-        return targets
-    return [n for n in nodes if n not in targets] if 2 * len(targets) > len(nodes) else targets
+    if fault.f == "start-partition" and 2 * len(targets) > len(nodes):
+        return [node for node in nodes if node not in targets]
+    return targets
 
 
 def find_epoch_intervals(history: History) -> list[FaultInterval]:
@@ -573,15 +578,24 @@ def format_fault_context(
     Returns:
         Text to append to a sentence, or "" if there is no such event.
     """
-    overlapping = [iv for iv in exclude_epochs(intervals) if iv.start <= end and iv.end >= start]
-    fault = max(overlapping, key=lambda iv: (node in iv.nodes, iv.start), default=None)
+    overlapping = [
+        fault for fault in exclude_epochs(intervals) if fault.start <= end and fault.end >= start
+    ]
+    fault = max(overlapping, key=lambda fault: (node in fault.nodes, fault.start), default=None)
     since = start if since is None else since
     restarts = [
-        iv for iv in intervals if iv.kind == KILL_KIND and iv.ended and since < iv.end <= end
+        fault
+        for fault in intervals
+        if fault.kind == KILL_KIND and fault.ended and since < fault.end <= end
     ]
-    restart = max(restarts, key=lambda iv: iv.end, default=None)
-    new_epochs = [iv for iv in intervals if iv.kind == EPOCH_KIND and since < iv.start <= end]
-    epoch = max(new_epochs, key=lambda iv: iv.start, default=None)
+    restart = max(restarts, key=lambda fault: fault.end, default=None)
+    new_epochs = [
+        interval
+        for interval in intervals
+        if interval.kind == EPOCH_KIND and since < interval.start <= end
+    ]
+    epoch = max(new_epochs, key=lambda epoch: epoch.start, default=None)
+
     events = []
     if fault and fault != restart:
         events.append((fault.start, fault.label))
@@ -607,18 +621,18 @@ def format_faults_around_ack(
         The text to append to a sentence (or ""), and the start of the next fault (or None).
     """
     faults = exclude_epochs(intervals)
-    active = [iv for iv in faults if iv.start <= time <= iv.end]
-    fault = max(active, key=lambda iv: (node in iv.nodes, iv.start), default=None)
-    next_fault = min(
-        (iv for iv in faults if iv.start > time), key=lambda iv: iv.start, default=None
-    )
-    phrases = [f"{format_duration(time - fault.start)} after {fault.label}"] if fault else []
-    phrases += (
-        [f"{format_duration(next_fault.start - time)} before {next_fault.label}"]
-        if next_fault
-        else []
-    )
-    return f", {' and '.join(phrases)}" if phrases else "", next_fault.start if next_fault else None
+    active = [fault for fault in faults if fault.start <= time <= fault.end]
+    fault = max(active, key=lambda fault: (node in fault.nodes, fault.start), default=None)
+    later = [fault for fault in faults if fault.start > time]
+    next_fault = min(later, key=lambda fault: fault.start, default=None)
+
+    phrases = []
+    if fault:
+        phrases.append(f"{format_duration(time - fault.start)} after {fault.label}")
+    if next_fault:
+        phrases.append(f"{format_duration(next_fault.start - time)} before {next_fault.label}")
+    clause = f", {' and '.join(phrases)}" if phrases else ""
+    return clause, next_fault.start if next_fault else None
 
 
 def _describe_epoch_start(interval: FaultInterval) -> str:

@@ -130,16 +130,18 @@ def question_wrapper(prop: QueryProperty, lookup: QueryLookup) -> Assessment | N
     record = lookup.answer.value
     if not isinstance(record, dict) or query.not_found_if or query.ok_if:
         return None
+
     members = list_members(record)
     sent = set(map(equality_key, lookup.fields.values()))
     looked_up = [lookup.fields.get(name) for name in prop.lookup_fields]
-    others = dict(members)
+    others = dict(members)  # Without those that only echo the values that were looked up.
     for value in looked_up:
         others.pop(next((path for path in others if are_equal(others[path], value)), ""), None)
     is_blank = bool(others) and not any(others.values())
     has_sent_value = not sent.isdisjoint(map(equality_key, members.values()))
     if not is_blank and (has_sent_value or [] not in others.values()):
         return None
+
     path = next(path for path, value in others.items() if is_blank or value == [])
     full_path = f"{query.value_path}.{path}" if query.value_path else path
     status = 200 if query.kind is RequestKind.HTTP else 0

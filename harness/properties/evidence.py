@@ -31,6 +31,7 @@ def find_missing_evidence(
     if not isinstance(prop, PythonProperty):
         missing = _find_missing_query_evidence(prop, log, compared)
         return missing or _question_url(prop, [*earlier, last], log) or _question_reuse(prop, log)
+
     report = decode_report(last.answer)
     for comparison in report.comparisons:
         query = to_query_property(prop, comparison, log)

@@ -76,6 +76,7 @@ def assess_evaluation(
     """
     if isinstance(prop, PythonProperty):
         return assess_function(prop, evaluation, log, baseline)
+
     answer = _normalize_answer(prop, evaluation.answer)
     if error := assess_error(prop, answer):
         return error
@@ -86,6 +87,7 @@ def assess_evaluation(
     if not prop.counted_operation:
         assessment = _assess_answer(prop.query, answer, prop.expect)
         return question_partial_list(prop, assessment, answer.outline)
+
     if baseline and assess_error(prop, baseline):
         baseline = None
     elif baseline and baseline.path_missing:
@@ -180,12 +182,14 @@ def _assess_single(
         return check(value)
     if result_shapes.is_wrapped_object(value, example):
         return shape_error(check(value))
+
     parsed = parse_like(value, example)
     if not result_shapes.are_comparable([parsed if answer.is_text else value], [example]):
         is_object = isinstance(value, dict) or isinstance(example, dict)
         rows = answer.value if isinstance(answer.value, list) else []
         has_columns = any(isinstance(unwrap_single(row), (list, dict)) for row in rows)
         return shape_error(None if is_object or has_columns else check(value))
+
     assessment = check(parsed if answer.is_text else value)
     if assessment.status is not AssessmentStatus.HOLDS:
         is_numeral_expected = not are_equal(example, parse_like(example, value))
@@ -254,16 +258,20 @@ def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]
     description = result_shapes.show_value(expected)
     if elements and len(elements) == 1 and isinstance(elements[0], list):
         is_row_expected = not any(isinstance(item, list) for item in wanted)
-        elements = elements[0] if is_row_expected else elements
+        if is_row_expected:
+            elements = elements[0]
+
     if elements is not None:
         parsed = parse_like(elements, wanted)
-        elements = parsed if answer.is_text else elements
-        if are_equal(elements, wanted) or not are_equal(parsed, parse_like(wanted, elements)):
-            if result_shapes.are_comparable(elements, wanted):
-                return replace(_check_equal(elements, wanted), has_shape=bool(elements))
-        else:
+        if answer.is_text:
+            elements = parsed
+        if not are_equal(elements, wanted) and are_equal(parsed, parse_like(wanted, elements)):
+            # The lists differ only in their types, as with "1" and 1.
             advice = result_shapes.suggest_conversion(query, wants_list=True)
             return result_shapes.shape_error(query, answer, description, advice=advice)
+        if result_shapes.are_comparable(elements, wanted):
+            return replace(_check_equal(elements, wanted), has_shape=bool(elements))
+
     if_missing = _check_equal(None, expected) if answer.path_missing else None
     return result_shapes.shape_error(
         query, answer, description, examples=wanted, wants_list=True, if_shape_known=if_missing

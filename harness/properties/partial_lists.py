@@ -44,7 +44,7 @@ def question_partial_list(
     """
     if not (outline and outline.size and _depends_on_further_pages(prop, assessment)):
         return assessment
-    # In a lookup, the members beside a list are usually those of the record.
+    # In a lookup, the members next to a list are usually those of the record.
     is_record = prop.for_each and not assessment.is_shortfall
     signs = {} if is_record else _find_signs(outline, baseline)
     remedy = remedy or (
@@ -57,6 +57,7 @@ def question_partial_list(
             return assessment
         page = PossiblePage(outline.size, prop.counted_operation, prop.counted_field, remedy)
         return replace(assessment, page=page)
+
     shown = [f"`{path}` is {show_value(value)}" for path, value in signs.items()]
     reasons = [f"it has exactly {pluralize(outline.size, 'element')}", *shown[:_MAX_SHOWN_MEMBERS]]
     finding = f"; otherwise {assessment.message}" if assessment.message else ""

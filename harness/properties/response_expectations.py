@@ -84,6 +84,7 @@ def validate_expectation(request: ServiceRequest) -> None:
         }
     elif isinstance(expect, str) and PLACEHOLDER_PATTERN.search(expect):
         return
+
     keys = (*request.ALTERNATIVE_KEYS, "value_path", "not_found_if")
     query = {key: value for key in keys if (value := getattr(request, key))}
     convert_options(PropertyQuery, {**query, "expect": expect})
@@ -128,6 +129,7 @@ def check_response(
         if outcome.type == OK or (outcome.is_read and not request.capture):
             outcome = RequestOutcome(is_read=outcome.is_read, status=outcome.status)
         return replace(outcome, is_checked=True)
+
     is_false = assessment.status is AssessmentStatus.WRONG
     message = truncate_middle(assessment.message, 300)
     status = f" (status {outcome.status})" if outcome.status else ""

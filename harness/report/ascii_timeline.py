@@ -62,11 +62,11 @@ def format_timeline(
     edges that cause the contradiction follow. If `timed` is false, times are omitted. Returns no
     lines if `calls` has none of the operations.
     """
-    op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls][
-        -MAX_TIMELINE_OPS:
-    ]
+    involved = sorted({*anomaly.counterexample, anomaly.violating_op})
+    op_indices = [index for index in involved if index in calls][-MAX_TIMELINE_OPS:]
     if not op_indices:
         return []
+
     rows = _build_rows(anomaly, op_indices, calls, timed)
     client_width = max(len(row.client) for row in rows)
     description_width = max(len(row.description) for row in rows)
@@ -76,7 +76,8 @@ def format_timeline(
         f"{row.bar:<{bar_width}}  {row.remark}"
         for row in rows
     ]
-    row_numbers = {i: n for n, i in enumerate(op_indices, 1)}
+
+    row_numbers = {index: number for number, index in enumerate(op_indices, 1)}
     footer = [*describe_edges(anomaly, row_numbers), *(_to_ascii(note) for note in anomaly.notes)]
     return [_format_heading(anomaly, len(op_indices)), *(line.rstrip() for line in table), *footer]
 

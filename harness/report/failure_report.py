@@ -414,23 +414,30 @@ def _describe_operations(
     positions = dict(anomaly.position_labels)
     operations = []
     violation = sanitize_line(anomaly.violation_label) or "cannot be linearized"
-    for i in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
-        call = calls[i]
+    for index in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
+        call = calls[index]
         position = call.completion.position if call.completion else UNSET
+        position_text = positions.get(index, "")
+        if not position_text and position not in (UNSET, None):
+            position_text = _format_position(position)
+        if anomaly.op_names:
+            description = format_op_label(anomaly, call)
+        else:
+            description = _describe_call_in_full(call)
+
         operations.append(
             ReportedOperation(
-                index=i,
+                index=index,
                 process=call.invoke.process,
                 node=call.served_by,
                 key="" if call.invoke.key is UNSET else format_unquoted(call.invoke.key),
-                description=format_op_label(anomaly, call)
-                if anomaly.op_names
-                else _describe_call_in_full(call),
+                description=description,
                 outcome=call.outcome,
                 interval=format_call_interval(call),
-                position=positions.get(i)
-                or ("" if position in (UNSET, None) else _format_position(position)),
-                violation=violation if i in (anomaly.violating_op, *anomaly.similar_ops) else "",
+                position=position_text,
+                violation=violation
+                if index in (anomaly.violating_op, *anomaly.similar_ops)
+                else "",
                 cluster_state=_build_cluster_state(
                     history, faults, call.invoke.time, call.end_time
                 ),
@@ -626,13 +633,11 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     other_link = ""
     if shrink_summary is not None:
         is_original_run = shrink_summary.original_run == run_dir.resolve().name
-        shrunk_command = (
-            shlex.join(["weaklink", "run", str(run_dir / SHRUNK_PLAN_FILE)])
-            if is_original_run
-            else ""
-        )
+        if is_original_run:
+            shrunk_command = shlex.join(["weaklink", "run", str(run_dir / SHRUNK_PLAN_FILE)])
         other_run = shrink_summary.shrunk_run if is_original_run else shrink_summary.original_run
         other_link = f"../{other_run}/{MARKDOWN_FILE}" if has_links else ""
+
     text = _load_markdown_template().render(
         report=report,
         evidence=describe_evidence(report.evidence, brief=True) if report.evidence else {},

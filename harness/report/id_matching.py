@@ -69,11 +69,10 @@ def flatten_fields(value: Any, path: str = "") -> dict[str, str]:
     """
     if isinstance(value, Mapping | list | tuple):
         items = value.items() if isinstance(value, Mapping) else enumerate(value)
-        return {
-            leaf: text
-            for key, item in items
-            for leaf, text in flatten_fields(item, f"{path}.{key}" if path else str(key)).items()
-        }
+        fields: dict[str, str] = {}
+        for key, item in items:
+            fields |= flatten_fields(item, f"{path}.{key}" if path else str(key))
+        return fields
     is_scalar = value not in (None, "") and not isinstance(value, bool)
     return {path: str(equality_key(value))} if is_scalar else {}
 

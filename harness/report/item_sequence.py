@@ -81,12 +81,14 @@ def follow_affected_item(
     item = _identify_item(result, history.calls, named_fields)
     if item is None:
         return None
+
     stub_calls = list(filter(None, map(decode_stub_call, history.ops)))
     stub_nodes = {_stub_node(call) for call in stub_calls}
     lines = [line for line in drop_startup_lines(logs) if line.node not in stub_nodes]
     events: list[Call | StubCall | LogLine] = [*history.calls, *stub_calls, *lines]
     records = list(map(_to_record, events))
     found = find_mentions(records, item.ids)
+
     if item.call:  # Other operations of the same kind have different IDs.
         own = history.calls.index(item.call)
         value = item.ids[0].value

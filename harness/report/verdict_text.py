@@ -212,14 +212,12 @@ def humanize_metrics(data: Any) -> Any:
     {'longest': '25 ms', 'by f': {'read': [1, 2]}}
     """
     if isinstance(data, Mapping):
-        return {
-            str(name).removesuffix("_ns").replace("_", " "): (
-                format_duration(value)
-                if str(name).endswith("_ns") and _is_integer(value)
-                else humanize_metrics(value)
-            )
-            for name, value in data.items()
-        }
+        humanized = {}
+        for name, value in data.items():
+            label = str(name).removesuffix("_ns").replace("_", " ")
+            is_duration = str(name).endswith("_ns") and _is_integer(value)
+            humanized[label] = format_duration(value) if is_duration else humanize_metrics(value)
+        return humanized
     return [humanize_metrics(item) for item in data] if isinstance(data, (list, tuple)) else data
 
 

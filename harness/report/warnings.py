@@ -122,6 +122,7 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
             by_f[call.completion.f].append(call.completion)
             if call.completion.node:
                 by_node[call.completion.node].append(call.completion)
+
     notes = [
         RunNote(NoteCode.OPERATION_ALWAYS_FAILED, f"every {f} failed: {reason}")
         for f, ops in by_f.items()
@@ -138,7 +139,9 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
             )
             for node in sorted(failed_nodes)
         ]
-    reads, writes = ([op for op in by_f[f] if op.type == OK] for f in ("read", "write"))
+
+    reads = [op for op in by_f["read"] if op.type == OK]
+    writes = [op for op in by_f["write"] if op.type == OK]
     if min(len(reads), len(writes)) >= MIN_SAMPLE_SIZE and all(op.value is None for op in reads):
         message = (
             f"all {len(reads)} reads found nothing, though {len(writes)} writes were "

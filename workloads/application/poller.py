@@ -200,13 +200,14 @@ class PropertyPoller:
         """
         for prop in self._properties:
             started = self._clock.now()
-            name = (
-                (prop.for_each or prop.counted_operation) if isinstance(prop, QueryProperty) else ""
-            )
+            name = ""
+            if isinstance(prop, QueryProperty):
+                name = prop.for_each or prop.counted_operation
             if name and not any(call.is_ok for call in self.operations.calls(name)):
                 result = [prop.name, Verdict.UNKNOWN.value, f"no `{name}` operation succeeded", ""]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 continue
+
             while True:
                 evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
                 assessment = self._assess(prop, evaluation)
@@ -225,6 +226,7 @@ class PropertyPoller:
                     remedy = gap.remedy
                 result = [prop.name, verdict.value, message, remedy]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
+
                 may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
                 timeout = progress_timeout(prop, assessment)
                 elapsed = self._clock.now() - started
@@ -392,22 +394,35 @@ class PropertyPoller:
         if isinstance(prop, PythonProperty) or not prop.for_each:
             answer = await self._run_query(prop, {}, replica)
             return Evaluation(phase, asked, self._clock.now(), answer)
+
         semaphore = asyncio.Semaphore(MAX_CONCURRENT_QUERIES)
-        failures = list[QueryAnswer]()
+        recent_failures = list[QueryAnswer]()
         give_up_at = asked + QUERY_TIMEOUT_S * SECOND
 
         async def look_up(fields: Mapping[str, Any]) -> QueryLookup:
             async with semaphore:
                 # If the service hangs, do not wait for a timeout for every operation.
-                if len(failures) >= MAX_CONCURRENT_QUERIES and self._clock.now() > give_up_at:
-                    return QueryLookup(fields, failures[-1])
+                if (
+                    len(recent_failures) >= MAX_CONCURRENT_QUERIES
+                    and self._clock.now() > give_up_at
+                ):
+                    return QueryLookup(fields, recent_failures[-1])
                 answer = await self._run_query(prop, fields, replica)
-                failures[:] = [*failures, answer] if answer.error is not None else []
+                if answer.error is None:
+                    recent_failures.clear()
+                else:
+                    recent_failures.append(answer)
                 return QueryLookup(fields, answer)
 
-        acknowledged = [get_fields(c) for c in self.operations.calls(prop.for_each) if c.is_ok]
+        acknowledged = [
+            get_fields(call) for call in self.operations.calls(prop.for_each) if call.is_ok
+        ]
         required = prop.required_fields
-        complete = [f for f in acknowledged if all(f.get(name) is not None for name in required)]
+        complete = [
+            fields
+            for fields in acknowledged
+            if all(fields.get(name) is not None for name in required)
+        ]
         lookups = await asyncio.gather(*map(look_up, complete))
         control = None
         if complete and needs_control(prop):

@@ -374,10 +374,10 @@ async def _send_redis_query(command: list[Any], target: RequestTarget) -> tuple[
         _, reply = await client.execute(command)
         if name not in ("SCAN", "SSCAN", "HSCAN", "ZSCAN"):
             return reply, reply
-        (cursor, found) = reply
-        position = 1 if name == "SCAN" else 2
+        cursor, found = reply
+        cursor_index = 1 if name == "SCAN" else 2
         while cursor != "0":
-            command = [*command[:position], cursor, *command[position + 1 :]]
+            command = [*command[:cursor_index], cursor, *command[cursor_index + 1 :]]
             _, (cursor, more) = await client.execute(command)
             found += more
     except (DefiniteFailureError, IndeterminateError) as error:
@@ -386,7 +386,8 @@ async def _send_redis_query(command: list[Any], target: RequestTarget) -> tuple[
         raise
     finally:
         await client.close()
-    options = {str(arg).upper() for arg in command[position + 1 :]}
+
+    options = {str(arg).upper() for arg in command[cursor_index + 1 :]}
     width = 2 if name in ("HSCAN", "ZSCAN") and not options & {"NOVALUES", "NOSCORES"} else 1
     # A scan may return an element more than once.
     entries = {found[i]: found[i : i + width] for i in range(0, len(found), width)}

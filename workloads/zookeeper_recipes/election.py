@@ -58,11 +58,9 @@ class ElectionCandidate(ScalableLock):
         """Run a `lead`, `write` or `resign` operation."""
         if op.f == "lead":
             completion = yield from self.acquire(op)
-            return (
-                fail(op, ["busy", "timed out waiting to become the leader"])
-                if completion.code == "busy"
-                else completion
-            )
+            if completion.code == "busy":
+                return fail(op, ["busy", "timed out waiting to become the leader"])
+            return completion
         if self.token is None:
             return fail(op, ["not-sent", NOT_LEADER_MESSAGE])
         if op.f == "write":

@@ -180,9 +180,9 @@ def build_failure_view(
         node=sanitize_line(node) if isinstance(node, str) else "",
     )
     lines = [result.message or title, *format_log_excerpts(result.log_excerpts, result.message)]
-    notes = (
-        [] if isinstance(time, int) else ["This has no recorded time, so it is shown at the end."]
-    )
+    notes = []
+    if not isinstance(time, int):
+        notes.append("This has no recorded time, so it is shown at the end.")
     return AnomalyView(anomaly, "\n".join(lines), notes, remedy=remedy)
 
 

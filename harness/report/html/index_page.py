@@ -166,6 +166,7 @@ def format_triage_title(triage: TriageReport, job: JobStatus | None = None) -> s
         return "The search did not finish"
     if not triage.sessions:
         return "No run yet"
+
     counts = Counter(group.state for group in triage.groups)
     parts = [f"{counts[state]:,} {state}" for state in TRIAGE_STATES if counts[state]]
     if counts[NEW] or counts[REGRESSED]:

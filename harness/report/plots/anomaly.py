@@ -371,16 +371,21 @@ class _AnomalyPlot:
         y = self.lanes_bottom + 46
         x = self.left
         outcomes = {bar.call.outcome for lane in self.lanes for bar in lane.bars}
-        for outcome in (outcome for outcome in OUTCOME_COLORS if outcome in outcomes):
+        for outcome in OUTCOME_COLORS:
+            if outcome not in outcomes:
+                continue
             axes.add_patch(_make_rectangle(x, y - 4.5, 14, 9, OUTCOME_COLORS[outcome], "none", 0))
             axes.text(x + 19, y, OUTCOME_LABELS[outcome], size=8, va="center", color=MUTED_COLOR)
             x += 19 + measure_text(OUTCOME_LABELS[outcome], 8) + 16
-        for kind in (kind for kind in MARK_COLORS if any(m.kind == kind for m in self.marks)):
+        for kind in MARK_COLORS:
+            if not any(mark.kind == kind for mark in self.marks):
+                continue
             axes.plot(
                 [x + 4], [y], marker=MARKERS[kind], ms=4.5, color=MARK_COLORS[kind], ls="none"
             )
             axes.text(x + 12, y, MARK_LABELS[kind], size=8, va="center", color=MUTED_COLOR)
             x += 12 + measure_text(MARK_LABELS[kind], 8) + 16
+
         notes = [
             _format_op_count_note(
                 shown_count, len({*self.anomaly.window_ops, *self.anomaly.counterexample})

@@ -173,16 +173,17 @@ def build_time_scale(timestamps: Iterable[Nanos], left: float, right: float) -> 
     if len(times) < 2:
         start = times[0] if times else 0
         times = [start - 1, start + 1]
-    gaps = [b - a for a, b in itertools.pairwise(times)]
+    gaps = [later - earlier for earlier, later in itertools.pairwise(times)]
     fractions: list[float] = []
     exponent = 1.0
     for exponent in _SCALE_EXPONENTS:
         # Prefer a linear scale, even if it is barely legible.
         min_fraction = min(0.012 if exponent == 1.0 else 0.035, 0.6 / len(gaps))
         weights = [(gap / max(gaps)) ** exponent for gap in gaps]
-        fractions = [w / sum(weights) for w in weights]
+        fractions = [weight / sum(weights) for weight in weights]
         if min(fractions) >= min_fraction:
             break
+
     xs = [left]
     x = left
     for fraction in fractions:

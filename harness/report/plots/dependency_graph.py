@@ -355,7 +355,9 @@ def _select_edges(anomaly: Anomaly, nodes: Sequence[int]) -> list[DependencyEdge
             unique.setdefault((edge.source, edge.target, edge.kind), edge)
     dependency_pairs = {(source, target) for source, target, kind in unique if kind != "rt"}
     return [
-        e for (a, b, kind), e in unique.items() if kind != "rt" or (a, b) not in dependency_pairs
+        edge
+        for (source, target, kind), edge in unique.items()
+        if kind != "rt" or (source, target) not in dependency_pairs
     ]
 
 
@@ -564,23 +566,23 @@ def _draw_edge_label(
     return BoundingBox(x, y, width, height)
 
 
-def _list_label_positions(curve: Sequence[Point], w: float, h: float) -> list[Point]:
-    """Return candidate centers for a label of size `w` by `h`, on and to both sides of a curve."""
+def _list_label_positions(curve: Sequence[Point], width: float, height: float) -> list[Point]:
+    """Return candidate centers for a label of the given size, on and to both sides of a curve."""
     positions = []
     for fraction in (0.5, 0.42, 0.58, 0.34, 0.66, 0.26, 0.74):
         i = round(fraction * (len(curve) - 1))
         x, y = curve[i]
-        a = curve[max(i - 3, 0)]
-        b = curve[min(i + 3, len(curve) - 1)]
-        dx = b[0] - a[0]
-        dy = b[1] - a[1]
+        before_x, before_y = curve[max(i - 3, 0)]
+        after_x, after_y = curve[min(i + 3, len(curve) - 1)]
+        dx = after_x - before_x
+        dy = after_y - before_y
         length = hypot(dx, dy) or 1.0
-        nx = -dy / length
-        ny = dx / length
-        near_offset = abs(nx) * w / 2 + abs(ny) * h / 2 + 2
+        normal_x = -dy / length
+        normal_y = dx / length
+        near_offset = abs(normal_x) * width / 2 + abs(normal_y) * height / 2 + 2
         far_offset = near_offset + _NODE_HEIGHT / 2
         positions += [
-            (x + nx * offset, y + ny * offset)
+            (x + normal_x * offset, y + normal_y * offset)
             for offset in (0, near_offset, -near_offset, far_offset, -far_offset)
         ]
     return positions
@@ -590,11 +592,9 @@ def _format_edge_label(edge: DependencyEdge) -> str:
     """Return the text on an edge's arrow: its label, or else the name of its kind."""
     edge_name = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[1] or edge.kind
     label = sanitize_line(edge.label)
-    return (
-        f"{edge_name}: {label}"
-        if edge.kind in VALUE_LABELED_KINDS and label
-        else label or edge_name
-    )
+    if edge.kind in VALUE_LABELED_KINDS and label:
+        return f"{edge_name}: {label}"
+    return label or edge_name
 
 
 def _draw_legend(

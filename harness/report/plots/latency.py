@@ -60,12 +60,10 @@ def group_into_series(calls: Sequence[Call]) -> list[LatencySeries]:
 
 def _build_series(f: str, calls: Sequence[Call]) -> LatencySeries:
     """Collect the start times, latencies and outcomes of `calls`, which have the type `f`."""
-    rows = [(c.invoke.time, c.completion.time, c.outcome) for c in calls if c.completion]
-    start = np.array([row[0] for row in rows], np.float64)
-    end = np.array([row[1] for row in rows], np.float64)
-    return LatencySeries(
-        f, start / SECOND, np.maximum(end - start, 1.0), np.array([row[2] for row in rows])
-    )
+    start = np.array([call.invoke.time for call in calls if call.completion], np.float64)
+    end = np.array([call.completion.time for call in calls if call.completion], np.float64)
+    outcomes = np.array([call.outcome for call in calls if call.completion])
+    return LatencySeries(f, start / SECOND, np.maximum(end - start, 1.0), outcomes)
 
 
 def plot_latency(

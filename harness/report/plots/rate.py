@@ -49,7 +49,9 @@ def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> 
     all_series = group_into_series(history.calls)
     span = (0, find_activity_end(history))
     duration_s = max(span[1] / SECOND, 1e-6)
-    bin_width_s = next((w for w in _BIN_WIDTHS_S if duration_s / w <= 150), duration_s / 150)
+    bin_width_s = next(
+        (width for width in _BIN_WIDTHS_S if duration_s / width <= 150), duration_s / 150
+    )
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
     note = f"in bins of {bin_width_s:g} s" if all_series else "no operation finished"
     heights = [120.0 if len(all_series) < 3 else 95.0] * max(len(all_series), 1)

@@ -93,6 +93,7 @@ def select_messages(
         if start <= record.sent <= end
         and not subjects.isdisjoint(_iter_scalars(record.message.body))
     }
+
     client_messages = []
     peer_messages = []
     total = 0
@@ -100,13 +101,13 @@ def select_messages(
     for record in read_log():
         total += 1
         if is_client(record.by) or is_client(record.message.dest):
-            client_messages += (
-                [record] if any(_belongs_to_call(record, call) for call in counterexample) else []
-            )
+            if any(_belongs_to_call(record, call) for call in counterexample):
+                client_messages.append(record)
         elif start <= record.sent <= end and _get_exchange_id(record) in relevant_exchanges:
             peer_messages.append(record)
         elif record.sent <= end:
             recent.append(record)
+
     if not peer_messages:
         peer_messages = list(recent)
         topic = "the last messages between nodes" if recent else ""
@@ -516,8 +517,6 @@ def _format_message(record: LoggedMessage, max_width: float) -> str:
         value if name == kind else f"{sanitize_line(name)} {value}" for name, value in fields
     ]
     text = " ".join([kind, *labeled])
-    return (
-        text
-        if measure_text(text, 7) <= max_width
-        else " ".join([kind, *(v for _, v in fields)])[:40]
-    )
+    if measure_text(text, 7) <= max_width:
+        return text
+    return " ".join([kind, *(value for _, value in fields)])[:40]

@@ -81,9 +81,11 @@ def index_calls(history: History, indices: Collection[int] | None = None) -> dic
         if indices is not None and (op.index if op.index >= 0 else i) not in indices:
             continue
         if op.type == INVOKE and op.is_client:
-            j = history.partner[i]
+            partner = history.partner[i]
             invocation = op if op.index >= 0 else replace(op, index=i)
-            calls[invocation.index] = Call(invocation, history.ops[j] if j >= 0 else None)
+            calls[invocation.index] = Call(
+                invocation, history.ops[partner] if partner >= 0 else None
+            )
     return calls
 
 
@@ -277,7 +279,9 @@ def _compute_x_range(
 def _overlaps_other_bar(spans: Sequence[tuple[float, float]], index: int) -> bool:
     """Return whether a bar overlaps another, which happens when short bars are widened."""
     x0, x1 = spans[index]
-    return any(j != index and a < x1 and b > x0 for j, (a, b) in enumerate(spans))
+    return any(
+        other != index and left < x1 and right > x0 for other, (left, right) in enumerate(spans)
+    )
 
 
 def _find_label_x(
@@ -405,7 +409,7 @@ def lay_out_marks(
         by_index[i] = MarkPlacement(mark, x)
         for start in (x + MARK_LABEL_GAP, x - MARK_LABEL_GAP - label_width):
             end = start + label_width
-            is_free = all(b <= start or a >= end for a, b in occupied)
+            is_free = all(right <= start or left >= end for left, right in occupied)
             if x_range[0] <= start and end <= x_range[1] and is_free:
                 occupied.append((start, end))
                 by_index[i] = MarkPlacement(mark, x, mark.text, start)

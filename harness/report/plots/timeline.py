@@ -121,9 +121,10 @@ def _assign_lanes(calls: Sequence[Call], concurrency: int) -> list[int]:
 
     If there are more processes than `concurrency`, those of the same client thread share a row.
     """
-    processes = [c.invoke.process for c in calls if isinstance(c.invoke.process, int)]
-    threads = concurrency if concurrency > 0 and len(set(processes)) > concurrency else 0
-    return [p % threads if threads else p for p in processes]
+    processes = [call.invoke.process for call in calls if isinstance(call.invoke.process, int)]
+    if 0 < concurrency < len(set(processes)):
+        return [process % concurrency for process in processes]
+    return processes
 
 
 def _get_end_time(call: Call, default: Nanos) -> Nanos:

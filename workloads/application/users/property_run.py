@@ -545,7 +545,9 @@ def _build_report(
         last = activity.requests.exchanges[-1:]
         problem = last[0].find_problem() if last else None
         error = describe_user_exception(result.error)
-        error += f"; after {problem.code}: {problem.detail}" if problem else ""
+        if problem:
+            error += f"; after {problem.code}: {problem.detail}"
+
     observed = list(dict.fromkeys((*run._observed, *responses)))[:MAX_RECORDED_OBSERVATIONS]
     report = FunctionReport(observed, run._comparisons, result.passed_assertions, failure)
     return replace(report, error=error, error_kind=error_kind) if error else report
