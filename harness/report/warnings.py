@@ -232,7 +232,8 @@ def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNot
     more = len(outages) - 1
     repeats = f" (and {'once more' if more == 1 else f'{more} more times'})" if more else ""
     message = (
-        f"no majority was up {period}, so no client was served: {outages[0].description}{repeats}"
+        f"no majority could communicate {period}, so no client was served: "
+        f"{outages[0].description}{repeats}"
     )
     return [RunNote(NoteCode.NO_MAJORITY, message)]
 

@@ -88,8 +88,8 @@ def test_warns_about_quorum_loss_and_names_unavailable_nodes() -> None:
     ok_ops = [answered(time, time + 1, 0, "read", 1) for time in (2900, 4300)]
     nodes = ["n1", "n2", "n3"]
     assert list(map(str, warn_lost_majority(build_history(*faults, *ok_ops), nodes))) == [
-        "no majority was up from 3 s to 4.2 s, so no client was served: n1 was down and n3 was "
-        "isolated"
+        "no majority could communicate from 3 s to 4.2 s, so no client was served: "
+        "n1 was down and n3 was isolated"
     ]
     assert (
         warn_lost_majority(
