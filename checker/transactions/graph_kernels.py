@@ -113,8 +113,10 @@ class _EdgeAppender:
 
     @cython.cfunc
     def append(self, source: int64, target: int64, kind: int64, cause: int64) -> None:
-        self.source[self.count], self.target[self.count] = source, target
-        self.kind[self.count], self.cause[self.count] = kind, cause
+        self.source[self.count] = source
+        self.target[self.count] = target
+        self.kind[self.count] = kind
+        self.cause[self.count] = cause
         self.count += 1
 
 
@@ -140,16 +142,16 @@ def build_adjacency(
         `(offsets, values)`. Node v has `values[offsets[v]:offsets[v + 1]]`, in edge order.
     """
     offsets: Int32Array = new_column(node_count + 1, "i")
-    for e in range(count):
-        offsets[source[e] + 1] += 1
-    for v in range(node_count):
-        offsets[v + 1] += offsets[v]
+    for edge in range(count):
+        offsets[source[edge] + 1] += 1
+    for node in range(node_count):
+        offsets[node + 1] += offsets[node]
     cursor: Int32Array = np.array(offsets).data
     values: Int32Array = new_column(count, "i")
-    for e in range(count):
-        v = source[e]
-        values[cursor[v]] = value[e]
-        cursor[v] += 1
+    for edge in range(count):
+        node = source[edge]
+        values[cursor[node]] = value[edge]
+        cursor[node] += 1
     return np.asarray(offsets), np.asarray(values)
 
 
@@ -163,23 +165,23 @@ def topological_sort(node_count: int64, offsets: Int32Array, succs: Int32Array) 
             cycle.
     """
     in_degree: Int32Array = new_column(node_count, "i")
-    for e in range(offsets[node_count]):
-        in_degree[succs[e]] += 1
+    for edge in range(offsets[node_count]):
+        in_degree[succs[edge]] += 1
     order: Int32Array = new_column(node_count, "i")
     count = 0
-    for v in range(node_count):
-        if in_degree[v] == 0:
-            order[count] = v
+    for node in range(node_count):
+        if in_degree[node] == 0:
+            order[count] = node
             count += 1
     i = 0
     while i < count:
-        v = order[i]
+        node = order[i]
         i += 1
-        for e in range(offsets[v], offsets[v + 1]):
-            w = succs[e]
-            in_degree[w] -= 1
-            if in_degree[w] == 0:
-                order[count] = w
+        for edge in range(offsets[node], offsets[node + 1]):
+            successor = succs[edge]
+            in_degree[successor] -= 1
+            if in_degree[successor] == 0:
+                order[count] = successor
                 count += 1
     return np.asarray(order), count
 
@@ -201,25 +203,25 @@ def greedy_chain_cover(
     is_end: Int8Array = new_column(txn_count, "b")
     count = 0
     for i in range(len(order)):
-        v = order[i]
-        if v >= per_txn * txn_count or v % per_txn:
+        event = order[i]
+        if event >= per_txn * txn_count or event % per_txn:
             continue
-        t = v // per_txn
+        txn = event // per_txn
         best = -1
-        for e in range(offsets[v], offsets[v + 1]):
-            a = preds[e]
-            u = a // per_txn
-            if a < per_txn * txn_count and a % per_txn == per_txn - 1 and is_end[u]:
-                if best < 0 or position[u] > position[best]:
-                    best = u
+        for edge in range(offsets[event], offsets[event + 1]):
+            pred = preds[edge]
+            pred_txn = pred // per_txn
+            if pred < per_txn * txn_count and pred % per_txn == per_txn - 1 and is_end[pred_txn]:
+                if best < 0 or position[pred_txn] > position[best]:
+                    best = pred_txn
         if best < 0:
-            chain[t] = count
+            chain[txn] = count
             count += 1
         else:
-            chain[t] = chain[best]
-            position[t] = position[best] + 1
+            chain[txn] = chain[best]
+            position[txn] = position[best] + 1
             is_end[best] = False
-        is_end[t] = True
+        is_end[txn] = True
     return np.asarray(chain), np.asarray(position), count
 
 
@@ -242,28 +244,63 @@ def propagate_clocks(
     width: int64 = np.size(last_before, 1)
     for i in range(len(order)):
         poll_signals(i)
-        v = order[i]
-        if before_changed[v]:
-            for e in range(offsets[v], offsets[v + 1]):
-                w = succs[e]
+        node = order[i]
+        if before_changed[node]:
+            for edge in range(offsets[node], offsets[node + 1]):
+                successor = succs[edge]
                 change: bool = False
                 for c in range(width):
-                    change |= last_before[v, c] > last_before[w, c]
-                    last_before[w, c] = max(last_before[w, c], last_before[v, c])
+                    change |= last_before[node, c] > last_before[successor, c]
+                    last_before[successor, c] = max(last_before[successor, c], last_before[node, c])
                 if change:
-                    before_changed[w] = 1
+                    before_changed[successor] = 1
     for i in range(len(order) - 1, -1, -1):
         poll_signals(i)
-        v = order[i]
-        for e in range(offsets[v], offsets[v + 1]):
-            w = succs[e]
-            if after_changed[w]:
+        node = order[i]
+        for edge in range(offsets[node], offsets[node + 1]):
+            successor = succs[edge]
+            if after_changed[successor]:
                 change = False
                 for c in range(width):
-                    change |= first_after[w, c] < first_after[v, c]
-                    first_after[v, c] = min(first_after[v, c], first_after[w, c])
+                    change |= first_after[successor, c] < first_after[node, c]
+                    first_after[node, c] = min(first_after[node, c], first_after[successor, c])
                 if change:
-                    after_changed[v] = 1
+                    after_changed[node] = 1
+
+
+@cython.final
+@cython.cclass
+class _WriterLookup:
+    """Finds writers by their position within one group of a `WriterIndex`."""
+
+    txn: Int64Array
+    position: Int64Array
+    begin: Int64Array
+
+    def __init__(self, writers: WriterIndex) -> None:
+        self.txn = as_buffer(writers.txn)
+        self.position = as_buffer(writers.position)
+        self.begin = as_buffer(writers.begin)
+
+    @cython.cfunc
+    @cython.inline
+    def find_first_after(self, group: int64, position: int64, excluded: int64) -> int64:
+        """Return the first writer after `position` other than `excluded`, or -1."""
+        end = self.begin[group + 1]
+        row = _upper_bound(self.position, self.begin[group], end, position)
+        if row < end and self.txn[row] == excluded:
+            row += 1
+        return self.txn[row] if row < end else -1
+
+    @cython.cfunc
+    @cython.inline
+    def find_last_until(self, group: int64, position: int64, excluded: int64) -> int64:
+        """Return the last writer at or before `position` other than `excluded`, or -1."""
+        begin = self.begin[group]
+        row = _upper_bound(self.position, begin, self.begin[group + 1], position) - 1
+        if row >= begin and self.txn[row] == excluded:
+            row -= 1
+        return self.txn[row] if row >= begin else -1
 
 
 def infer_edges(
@@ -311,67 +348,64 @@ def infer_edges(
         The new number of edges, and a status: DONE, FULL if `edges` has no capacity left, or CYCLE
             if the last edge closes a cycle.
     """
-    reader: Int64Array = as_buffer(reads[0])
-    key: Int64Array = as_buffer(reads[1])
+    read_txn: Int64Array = as_buffer(reads[0])
+    read_key: Int64Array = as_buffer(reads[1])
     read_writer: Int64Array = as_buffer(reads[2])
     event_chain: Int64Array = as_buffer(position[0])
     event_position: Int64Array = as_buffer(position[1])
-    writer_txn: Int64Array = as_buffer(writers.txn)
-    writer_position: Int64Array = as_buffer(writers.position)
     first_group: Int64Array = as_buffer(writers.first_group)
     group_chain: Int64Array = as_buffer(writers.chain)
-    group_begin: Int64Array = as_buffer(writers.begin)
+    lookup: _WriterLookup = _WriterLookup(writers)
     added: _EdgeAppender = _EdgeAppender(edges, count)
     is_anti_dependency: bool = rule == ANTI_DEPENDENCY
     is_write_order: bool = rule == WRITE_ORDER
     width: int64 = np.size(last_before, 1)
     end_offset = per_txn - 1
-    for i in range(len(reader)):
+    # The event of a later writer that must follow the end of an earlier one.
+    later_offset: int64 = end_offset if end_to_end else 0
+
+    for i in range(len(read_txn)):
         poll_signals(i)
-        r, x, t1 = reader[i], key[i], read_writer[i]
-        event = per_txn * t1 + end_offset if not is_write_order and t1 >= 0 else per_txn * r
+        reader = read_txn[i]
+        key = read_key[i]
+        w1 = read_writer[i]  # -1 for the initial value
+        event = per_txn * w1 + end_offset if not is_write_order and w1 >= 0 else per_txn * reader
         if not changed[event]:
             continue
-        for g in range(first_group[x], first_group[x + 1]):
-            c = group_chain[g]
-            begin, end = group_begin[g], group_begin[g + 1]
+        for group in range(first_group[key], first_group[key + 1]):
+            chain = group_chain[group]
             if is_anti_dependency:  # Find the chain's first writer after W1.
-                limit = (
-                    first_after[event, c] - 1 - (end_offset if end_to_end else 0) if t1 >= 0 else -1
-                )
-                j = _upper_bound(writer_position, begin, end, limit // per_txn)
-                if j < end and writer_txn[j] == t1:
-                    j += 1
-                if j == end or writer_txn[j] == r:
+                limit = first_after[event, chain] - 1 - later_offset if w1 >= 0 else -1
+                w2: int64 = lookup.find_first_after(group, limit // per_txn, w1)
+                if w2 < 0 or w2 == reader:
                     continue
-                a, b = per_txn * r, per_txn * writer_txn[j] + end_offset
+                source = per_txn * reader
+                target = per_txn * w2 + end_offset
             else:  # Find the last writer that had ended or, for NO_CONFLICT, started.
-                limit = clocks[event, c] - (end_offset if is_write_order else 0)
-                j = _upper_bound(writer_position, begin, end, limit // per_txn) - 1
-                if j >= begin and writer_txn[j] == r:
-                    j -= 1
-                if j < begin or writer_txn[j] == t1:
+                limit = clocks[event, chain] - (end_offset if is_write_order else 0)
+                w2 = lookup.find_last_until(group, limit // per_txn, reader)
+                if w2 < 0 or w2 == w1:
                     continue
-                a, b = (
-                    per_txn * writer_txn[j] + end_offset,
-                    per_txn * t1 + (end_offset if end_to_end else 0),
-                )
-            if b >= 0 and last_before[b, event_chain[a]] >= event_position[a]:
-                continue
+                source = per_txn * w2 + end_offset
+                target = per_txn * w1 + later_offset
+
+            if target >= 0 and last_before[target, event_chain[source]] >= event_position[source]:
+                continue  # Other edges imply this one.
             if added.is_full():
                 return added.count, FULL
             # R saw the initial value, so it precedes every writer, yet it follows this one.
-            if b < 0:
-                added.append(per_txn * r, a, ANTI_DEPENDENCY, i)
+            if target < 0:
+                added.append(per_txn * reader, source, ANTI_DEPENDENCY, i)
                 return added.count, CYCLE
-            added.append(a, b, rule, i if is_write_order or is_anti_dependency else x)
-            if last_before[a, event_chain[b]] >= event_position[b]:
+            added.append(source, target, rule, i if is_write_order or is_anti_dependency else key)
+            if last_before[source, event_chain[target]] >= event_position[target]:
                 return added.count, CYCLE
-            for d in range(width):
-                last_before[b, d] = max(last_before[b, d], last_before[a, d])
-                first_after[a, d] = min(first_after[a, d], first_after[b, d])
-            before_changed[b] = 1
-            after_changed[a] = 1
+
+            for c in range(width):
+                last_before[target, c] = max(last_before[target, c], last_before[source, c])
+                first_after[source, c] = min(first_after[source, c], first_after[target, c])
+            before_changed[target] = 1
+            after_changed[source] = 1
     return added.count, DONE
 
 
@@ -405,94 +439,193 @@ def schedule_events(
             and `b` are the last two writers on the wait cycle whose order (`a` before `b`) was not
             forced. Otherwise, or if there is no such pair, both are -1.
     """
-    first_write: Int64Array = as_buffer(versions.first_write)
-    write_key: Int64Array = as_buffer(versions.key)
-    first_reader: Int64Array = as_buffer(versions.first_reader)
-    reader: Int64Array = as_buffer(versions.reader)
+    schedule: _EventSchedule = _EventSchedule(
+        node_count, per_txn, key_count, no_conflict, offsets, preds, versions
+    )
     candidates: Int32Array = as_buffer(preferred, "i")
-    events = per_txn * (len(first_write) - 1)
-    cursor: Int32Array = np.array(offsets).data  # each event's next predecessor to check
-    unread: Int64Array = as_buffer(
-        versions.first_reader.copy()
-    )  # each version's next reader to check
-    writer: Int32Array = new_column(key_count, "i", -1)
-    version: Int64Array = as_buffer(np.arange(key_count))
-    open_writer: Int32Array = new_column(key_count, "i", -1)  # the running writer of each key
-    is_done: Int8Array = new_column(node_count, "b")
+    stack: Int32Array = new_column(node_count + 1, "i")  # Each event waits for the next.
     on_stack: Int8Array = new_column(node_count, "b")
-    order: Int32Array = new_column(node_count, "i")
-    count = 0
-    stack: Int32Array = new_column(node_count + 1, "i")
     # For each stack entry, the writer whose unforced earlier position makes it wait, or -1.
     unforced: Int32Array = new_column(node_count + 1, "i")
+    order = np.asarray(schedule.order)
+
     for i in range(len(candidates)):
         poll_signals(i)
-        if is_done[candidates[i]]:
+        if schedule.is_done[candidates[i]]:
             continue
         top = 0
         stack[0] = candidates[i]
         on_stack[stack[0]] = True
         while top >= 0:
-            v = stack[top]
-            t = v // per_txn
-            while cursor[v] < offsets[v + 1] and is_done[preds[cursor[v]]]:
-                cursor[v] += 1
-            blocker = preds[cursor[v]] if cursor[v] < offsets[v + 1] else -1  # what v waits for
-            other = -1
-            if v < events and blocker < 0:
-                if no_conflict and v % per_txn == 0:
-                    for w in range(first_write[t], first_write[t + 1]):
-                        u = open_writer[write_key[w]]
-                        if u >= 0:
-                            blocker = per_txn * u + per_txn - 1
-                            other = u
-                            break
-                if blocker < 0 and v % per_txn == per_txn - 1:
-                    for w in range(first_write[t], first_write[t + 1]):
-                        x = write_key[w]
-                        g = version[x]
-                        end = first_reader[g + 1]
-                        while unread[g] < end and is_done[per_txn * reader[unread[g]]]:
-                            unread[g] += 1
-                        j = unread[g]
-                        while j < end and (reader[j] == t or is_done[per_txn * reader[j]]):
-                            j += 1  # A transaction does not wait for its own reads.
-                        if j < end:
-                            blocker = per_txn * reader[j]
-                            other = writer[x]
-                            for e in range(offsets[per_txn * t], offsets[per_txn * t + per_txn]):
-                                if preds[e] == per_txn * other + per_txn - 1:
-                                    other = -1  # An edge forces this order.
-                                    break
-                            break
+            event: int64 = stack[top]
+            txn: int64 = event // per_txn
+            blocker: int64 = schedule.find_blocker(event, txn)
             if blocker < 0:
-                is_done[v] = True
-                on_stack[v] = False
-                order[count] = v
-                count += 1
+                schedule.append(event, txn)
+                on_stack[event] = False
                 top -= 1
-                if v < events:
-                    for w in range(first_write[t], first_write[t + 1]):
-                        x = write_key[w]
-                        if v % per_txn == per_txn - 1:
-                            writer[x] = t
-                            version[x] = key_count + w
-                            open_writer[x] = -1
-                        elif no_conflict:
-                            open_writer[x] = t
                 continue
-            unforced[top] = other
-            if on_stack[blocker]:
-                while True:
-                    if unforced[top] >= 0:
-                        return np.asarray(order), count, unforced[top], stack[top] // per_txn
+
+            unforced[top] = schedule.unforced_writer
+            if on_stack[blocker]:  # This is a deadlock. Search its cycle for an unforced order.
+                while unforced[top] < 0:
                     if stack[top] == blocker:
-                        return np.asarray(order), count, -1, -1
+                        return order, schedule.count, -1, -1
                     top -= 1
+                return order, schedule.count, unforced[top], stack[top] // per_txn
             top += 1
             stack[top] = blocker
             on_stack[blocker] = True
-    return np.asarray(order), count, -1, -1
+    return order, schedule.count, -1, -1
+
+
+@cython.final
+@cython.cclass
+class _EventSchedule:
+    """The events that `schedule_events` has ordered so far, and the resulting state of each key."""
+
+    order: Int32Array
+    count: int64
+    is_done: Int8Array  # by event
+    unforced_writer: int64  # set by `find_blocker`
+
+    # The arguments of `schedule_events`.
+    per_txn: int64
+    txn_count: int64  # The graph may have further nodes, which belong to no transaction.
+    key_count: int64
+    no_conflict: int64
+    offsets: Int32Array
+    preds: Int32Array
+    first_write: Int64Array
+    write_key: Int64Array
+    first_reader: Int64Array
+    reader: Int64Array
+
+    next_pred: Int32Array  # by event, the next predecessor to check
+    next_reader: Int64Array  # by version, the next reader to check
+    version: Int64Array  # by key, the newest version
+    writer: Int32Array  # by key, the writer of that version, or -1
+    open_writer: Int32Array  # by key, the running writer, or -1
+
+    def __init__(
+        self,
+        node_count: int64,
+        per_txn: int64,
+        key_count: int64,
+        no_conflict: int64,
+        offsets: Int32Array,
+        preds: Int32Array,
+        versions: VersionIndex,
+    ) -> None:
+        self.order = new_column(node_count, "i")
+        self.count = 0
+        self.is_done = new_column(node_count, "b")
+
+        self.per_txn = per_txn
+        self.txn_count = len(versions.first_write) - 1
+        self.key_count = key_count
+        self.no_conflict = no_conflict
+        self.offsets = offsets
+        self.preds = preds
+        self.first_write = as_buffer(versions.first_write)
+        self.write_key = as_buffer(versions.key)
+        self.first_reader = as_buffer(versions.first_reader)
+        self.reader = as_buffer(versions.reader)
+
+        self.next_pred = np.array(offsets).data
+        self.next_reader = as_buffer(versions.first_reader.copy())
+        self.version = as_buffer(np.arange(key_count))
+        self.writer = new_column(key_count, "i", -1)
+        self.open_writer = new_column(key_count, "i", -1)
+
+    @cython.cfunc
+    @cython.inline
+    def find_blocker(self, event: int64, txn: int64) -> int64:
+        """Return an unscheduled event that must precede `event` of `txn`, or -1 if there is none.
+
+        If the reason is that another writer was placed before `txn`, although no edge forces that
+        order, set `unforced_writer` to that writer. Otherwise set it to -1.
+        """
+        self.unforced_writer = -1
+        edge: int64 = self.next_pred[event]
+        end: int64 = self.offsets[event + 1]
+        while edge < end and self.is_done[self.preds[edge]]:
+            edge += 1
+        self.next_pred[event] = edge
+        if edge < end:
+            return self.preds[edge]
+        if txn >= self.txn_count:
+            return -1
+
+        if self.no_conflict and event == self._start_of(txn):
+            for write in range(self.first_write[txn], self.first_write[txn + 1]):
+                running: int64 = self.open_writer[self.write_key[write]]
+                if running >= 0:
+                    self.unforced_writer = running
+                    return self._end_of(running)
+
+        if event == self._end_of(txn):
+            for write in range(self.first_write[txn], self.first_write[txn + 1]):
+                key: int64 = self.write_key[write]
+                reader: int64 = self._find_unstarted_reader(self.version[key], txn)
+                if reader >= 0:
+                    if not self._has_edge(self._end_of(self.writer[key]), txn):
+                        self.unforced_writer = self.writer[key]
+                    return self._start_of(reader)
+        return -1
+
+    @cython.cfunc
+    @cython.inline
+    def append(self, event: int64, txn: int64) -> None:
+        """Schedule `event` of `txn` next. The end of a transaction installs its writes."""
+        self.is_done[event] = True
+        self.order[self.count] = event
+        self.count += 1
+        if txn >= self.txn_count:
+            return
+        for write in range(self.first_write[txn], self.first_write[txn + 1]):
+            key: int64 = self.write_key[write]
+            if event == self._end_of(txn):
+                self.writer[key] = txn
+                self.version[key] = self.key_count + write
+                self.open_writer[key] = -1
+            elif self.no_conflict:
+                self.open_writer[key] = txn
+
+    @cython.cfunc
+    @cython.inline
+    def _find_unstarted_reader(self, version: int64, excluded: int64) -> int64:
+        """Return a reader of `version`, other than `excluded`, that has not started, or -1."""
+        first: int64 = self.next_reader[version]
+        end: int64 = self.first_reader[version + 1]
+        while first < end and self.is_done[self._start_of(self.reader[first])]:
+            first += 1
+        self.next_reader[version] = first
+        for row in range(first, end):
+            reader: int64 = self.reader[row]
+            if reader != excluded and not self.is_done[self._start_of(reader)]:
+                return reader
+        return -1
+
+    @cython.cfunc
+    @cython.inline
+    def _has_edge(self, event: int64, txn: int64) -> bool:
+        """Return whether an edge leads from `event` to the start or the end of `txn`."""
+        edge: int64
+        for edge in range(self.offsets[self._start_of(txn)], self.offsets[self._end_of(txn) + 1]):
+            if self.preds[edge] == event:
+                return True
+        return False
+
+    @cython.cfunc
+    @cython.inline
+    def _start_of(self, txn: int64) -> int64:
+        return self.per_txn * txn
+
+    @cython.cfunc
+    @cython.inline
+    def _end_of(self, txn: int64) -> int64:
+        return self.per_txn * (txn + 1) - 1
 
 
 def verify_schedule(
@@ -524,23 +657,23 @@ def verify_schedule(
     store: Int32Array = new_column(key_count, "i", -1)
     open_writer: Int32Array = new_column(key_count, "i", -1)
     for i in range(len(order)):
-        v = order[i]
-        if v >= per_txn * txn_count:
+        event = order[i]
+        if event >= per_txn * txn_count:
             continue
-        t = v // per_txn
-        if v % per_txn == 0:
-            for j in range(first_read[t], first_read[t + 1]):
-                if store[read_key[j]] != read_writer[j]:
+        txn = event // per_txn
+        if event % per_txn == 0:
+            for read in range(first_read[txn], first_read[txn + 1]):
+                if store[read_key[read]] != read_writer[read]:
                     return False
-        for w in range(first_write[t], first_write[t + 1]):
-            x = write_key[w]
-            if v % per_txn == 0 and no_conflict:
-                if open_writer[x] >= 0:
+        for write in range(first_write[txn], first_write[txn + 1]):
+            key = write_key[write]
+            if event % per_txn == 0 and no_conflict:
+                if open_writer[key] >= 0:
                     return False
-                open_writer[x] = t
-            if v % per_txn == per_txn - 1:
-                store[x] = t
-                open_writer[x] = -1
+                open_writer[key] = txn
+            if event % per_txn == per_txn - 1:
+                store[key] = txn
+                open_writer[key] = -1
     return True
 
 
@@ -586,45 +719,84 @@ def check_psi_commit_order(
     version: Int64Array = as_buffer(np.arange(key_count))  # each key's newest version
     # The writer that overwrote each version.
     next_writer: Int32Array = new_column(key_count + len(write_key), "i", -1)
-    prev_writer: Int32Array = new_column(
-        len(write_key), "i", -1
-    )  # the writer that each write overwrote
+    # The writer that each write overwrote.
+    prev_writer: Int32Array = new_column(len(write_key), "i", -1)
+
     for i in range(len(order)):
         poll_signals(i)
-        t = order[i]
-        for e in range(offsets[t], offsets[t + 1]):
+        txn = order[i]
+        for edge in range(offsets[txn], offsets[txn + 1]):
             for c in range(width):
-                clock[t, c] = max(clock[t, c], clock[preds[e], c])
-        if t < txn_count:
-            for w in range(first_write[t], first_write[t + 1]):
-                u = writer[write_key[w]]
-                prev_writer[w] = u
-                if u >= 0:
+                clock[txn, c] = max(clock[txn, c], clock[preds[edge], c])
+        if txn < txn_count:
+            for write in range(first_write[txn], first_write[txn + 1]):
+                previous = writer[write_key[write]]
+                prev_writer[write] = previous
+                if previous >= 0:
                     for c in range(width):
-                        clock[t, c] = max(clock[t, c], clock[u, c])
-            for j in range(first_read[t], first_read[t + 1]):
-                t1, t2 = read_writer[j], next_writer[read_version[j]]
-                if t2 < 0 or clock[t, chain[t2]] < position[t2]:
+                        clock[txn, c] = max(clock[txn, c], clock[previous, c])
+            for read in range(first_read[txn], first_read[txn + 1]):
+                source = read_writer[read]
+                overwriter = next_writer[read_version[read]]
+                if overwriter < 0 or clock[txn, chain[overwriter]] < position[overwriter]:
                     continue
-                v = t  # Walk back toward t2 along edges, until only an unforced order remains.
-                while v != t2:
-                    pred = -1
-                    for e in range(offsets[v], offsets[v + 1]):
-                        if clock[preds[e], chain[t2]] >= position[t2]:
-                            pred = preds[e]
-                    if pred < 0:
-                        for w in range(first_write[v], first_write[v + 1]):
-                            u = prev_writer[w]
-                            if u >= 0 and clock[u, chain[t2]] >= position[t2]:
-                                return t, u, v
-                    v = pred
-                return t, t1, t2 if t1 >= 0 else -1
-            for w in range(first_write[t], first_write[t + 1]):
-                x = write_key[w]
-                next_writer[version[x]] = t
-                writer[x], version[x] = t, key_count + w
-        clock[t, chain[t]] = max(clock[t, chain[t]], position[t])
+                # The read is stale, because the transaction sees the overwriter.
+                pair = _find_unforced_order(
+                    txn,
+                    overwriter,
+                    chain[overwriter],
+                    position[overwriter],
+                    clock,
+                    offsets,
+                    preds,
+                    first_write,
+                    prev_writer,
+                )
+                if pair is not None:
+                    return txn, pair[0], pair[1]
+                return txn, source, overwriter if source >= 0 else -1
+            for write in range(first_write[txn], first_write[txn + 1]):
+                key = write_key[write]
+                next_writer[version[key]] = txn
+                writer[key] = txn
+                version[key] = key_count + write
+        clock[txn, chain[txn]] = max(clock[txn, chain[txn]], position[txn])
     return -1, -1, -1
+
+
+@cython.cfunc
+def _find_unforced_order(
+    reader: int64,
+    seen: int64,
+    chain: int64,
+    position: int64,
+    clock: Int32Matrix,
+    offsets: Int32Array,
+    preds: Int32Array,
+    first_write: Int64Array,
+    prev_writer: Int32Array,
+) -> Any:
+    """Find two writers whose order lets `reader` see the transaction `seen`, but is not an edge.
+
+    Walks back from `reader` along edges, until no predecessor sees `seen`. That transaction has
+    `position` in `chain`. The arrays are those of `check_psi_commit_order`.
+
+    Returns:
+        The earlier and the later writer, or None if edges lead all the way back to `seen`.
+    """
+    node: int64 = reader
+    while node != seen:
+        pred: int64 = -1
+        for edge in range(offsets[node], offsets[node + 1]):
+            if clock[preds[edge], chain] >= position:
+                pred = preds[edge]
+        if pred < 0:
+            for write in range(first_write[node], first_write[node + 1]):
+                earlier = prev_writer[write]
+                if earlier >= 0 and clock[earlier, chain] >= position:
+                    return earlier, node
+        node = pred
+    return None
 
 
 def infer_direct_visibility(
@@ -671,37 +843,43 @@ def infer_direct_visibility(
     group_begin: Int64Array = as_buffer(writers.begin)
     added: _EdgeAppender = _EdgeAppender(edges, count)
     write_order: int64 = WRITE_ORDER
-    for r in range(len(first_read) - 1):
-        for i in range(first_read[r], first_read[r + 1]):
-            poll_signals(i)
-            x, t1 = read_key[i], read_writer[i]
-            others = (first_read[r + 1] if is_atomic else i) - first_read[r]
-            groups = first_group[x + 1] - first_group[x]
+    for reader in range(len(first_read) - 1):
+        for read in range(first_read[reader], first_read[reader + 1]):
+            poll_signals(read)
+            key = read_key[read]
+            w1 = read_writer[read]
+            others = (first_read[reader + 1] if is_atomic else read) - first_read[reader]
+            groups = first_group[key + 1] - first_group[key]
+            # The candidates for W2 are the writer behind each of the other reads, and then the last
+            # visible writer of the key in each chain.
             for j in range(others + (groups if by_session else 0)):
                 if j < others:
-                    t2 = read_writer[first_read[r] + j]
-                    if t2 < 0 or t2 == t1:
+                    w2 = read_writer[first_read[reader] + j]
+                    if w2 < 0 or w2 == w1:
                         continue
-                    begin, end = first_write[t2], first_write[t2 + 1]
-                    w = _upper_bound(write_key, begin, end, x) - 1
-                    if w < begin or write_key[w] != x:
+                    begin = first_write[w2]
+                    end = first_write[w2 + 1]
+                    row = _upper_bound(write_key, begin, end, key) - 1
+                    if row < begin or write_key[row] != key:
                         continue
                 else:
-                    g = first_group[x] + j - others
-                    begin, end, w = group_begin[g], group_begin[g + 1], -1
-                    if group_chain[g] == chain[r]:
-                        w = _upper_bound(writer_position, begin, end, position[r] - 1) - 1
+                    group = first_group[key] + j - others
+                    begin = group_begin[group]
+                    end = group_begin[group + 1]
+                    row = -1
+                    if group_chain[group] == chain[reader]:
+                        row = _upper_bound(writer_position, begin, end, position[reader] - 1) - 1
                     elif by_time:
-                        w = _upper_bound(returned, begin, end, call[r] - 1) - 1
-                    if w < begin or writer_txn[w] == t1:
+                        row = _upper_bound(returned, begin, end, call[reader] - 1) - 1
+                    if row < begin or writer_txn[row] == w1:
                         continue
-                    t2 = writer_txn[w]
+                    w2 = writer_txn[row]
                 if added.is_full():
                     return added.count, FULL
-                if t1 < 0:
-                    added.append(r, t2, ANTI_DEPENDENCY, i)
+                if w1 < 0:
+                    added.append(reader, w2, ANTI_DEPENDENCY, read)
                     return added.count, CYCLE
-                added.append(t2, t1, write_order, i)
+                added.append(w2, w1, write_order, read)
     return added.count, DONE
 
 
@@ -720,14 +898,16 @@ def breadth_first_search(
     """
     parent_edge: Int32Array = new_column(len(offsets), "i", -1)
     queue: Int32Array = new_column(len(offsets), "i")
-    queue[0], i, count = start, 0, 1
+    queue[0] = start
+    i = 0
+    count = 1
     while i < count and parent_edge[end] < 0:
-        v = queue[i]
+        event = queue[i]
         i += 1
-        for j in range(offsets[v], offsets[v + 1]):
-            e = out_edges[j]
-            if e < limit and parent_edge[target[e]] < 0 and target[e] != start:
-                parent_edge[target[e]] = e
-                queue[count] = target[e]
+        for j in range(offsets[event], offsets[event + 1]):
+            edge = out_edges[j]
+            if edge < limit and parent_edge[target[edge]] < 0 and target[edge] != start:
+                parent_edge[target[edge]] = edge
+                queue[count] = target[edge]
                 count += 1
     return np.asarray(parent_edge)

@@ -39,6 +39,12 @@ MAX_TIME = cython.declare(object, (1 << 63) - 1)
 UNSET_FIELD = cython.declare(object, UNSET)
 TYPE_CODES = cython.declare(dict, {name: code for code, name in enumerate(OP_TYPES)})
 TYPE_FAIL = cython.declare(int64, OP_TYPES.index(FAIL))
+INDEX_FIELD = cython.declare(int64, Op.__struct_fields__.index("index"))
+TIME_FIELD = cython.declare(int64, Op.__struct_fields__.index("time"))
+PROCESS_FIELD = cython.declare(int64, Op.__struct_fields__.index("process"))
+TYPE_FIELD = cython.declare(int64, Op.__struct_fields__.index("type"))
+F_FIELD = cython.declare(int64, Op.__struct_fields__.index("f"))
+VALUE_FIELD = cython.declare(int64, Op.__struct_fields__.index("value"))
 FIRST_OPTIONAL_FIELD = cython.declare(int64, Op.__struct_fields__.index("error"))
 KEY_FIELD = cython.declare(int64, Op.__struct_fields__.index("key"))
 OBSERVED_FIELD = cython.declare(int64, Op.__struct_fields__.index("observed"))
@@ -63,7 +69,8 @@ class ColumnBuffer:
     _used: int64
 
     def __init__(self) -> None:
-        self._items, self._chunk = array("q"), array("q", [0]) * CHUNK_SIZE
+        self._items = array("q")
+        self._chunk = array("q", [0]) * CHUNK_SIZE
         self._view = memoryview(self._chunk)
         self.size = self._used = 0
 
@@ -104,7 +111,8 @@ class ObjectTable:
     _codes: dict[Any, Any]
 
     def __init__(self) -> None:
-        self.objects, self._codes = [], {}
+        self.objects = []
+        self._codes = {}
 
     @cython.cfunc
     def encode(self, value: Any) -> int64:
@@ -146,8 +154,12 @@ class MicroOpEncoder:
     _f_codes: dict[Any, Any]
 
     def __init__(self) -> None:
-        self.line, self._f, self._key = ColumnBuffer(), ColumnBuffer(), ColumnBuffer()
-        self._value, self._size, self._elements = ColumnBuffer(), ColumnBuffer(), ColumnBuffer()
+        self.line = ColumnBuffer()
+        self._f = ColumnBuffer()
+        self._key = ColumnBuffer()
+        self._value = ColumnBuffer()
+        self._size = ColumnBuffer()
+        self._elements = ColumnBuffer()
         self._f_codes = {}
 
     @cython.cfunc
@@ -210,13 +222,22 @@ class EventEncoder:
     _micro_ops: MicroOpEncoder
 
     def __init__(self, split_key: bool) -> None:
-        self._split_key, self.is_numbered = split_key, True
-        self._time, self._process, self._type = ColumnBuffer(), ColumnBuffer(), ColumnBuffer()
-        self._f, self._key = ColumnBuffer(), ColumnBuffer()
-        self._value_a, self._value_b = ColumnBuffer(), ColumnBuffer()
-        self._observed_a, self._observed_b = ColumnBuffer(), ColumnBuffer()
-        self._extras, self._f_codes, self.non_client_events = {}, {}, {}
-        self._values, self._extra_values = ObjectTable(), ObjectTable()
+        self._split_key = split_key
+        self.is_numbered = True
+        self._time = ColumnBuffer()
+        self._process = ColumnBuffer()
+        self._type = ColumnBuffer()
+        self._f = ColumnBuffer()
+        self._key = ColumnBuffer()
+        self._value_a = ColumnBuffer()
+        self._value_b = ColumnBuffer()
+        self._observed_a = ColumnBuffer()
+        self._observed_b = ColumnBuffer()
+        self._extras = {}
+        self._f_codes = {}
+        self.non_client_events = {}
+        self._values = ObjectTable()
+        self._extra_values = ObjectTable()
         self._micro_ops = MicroOpEncoder()
 
     def add_events(self, events: Any) -> None:
@@ -224,10 +245,12 @@ class EventEncoder:
         event: tuple[Any, ...]
         for event in events:
             row: int64 = self._time.size
-            time, process, type_code = event[1], event[2], TYPE_CODES.get(event[3])
+            time = event[TIME_FIELD]
+            process = event[PROCESS_FIELD]
+            type_code = TYPE_CODES.get(event[TYPE_FIELD])
             if type_code is None or (time is not None and time > MAX_TIME):
                 raise UnsupportedEventError
-            if self.is_numbered and event[0] != row:
+            if self.is_numbered and event[INDEX_FIELD] != row:
                 self.is_numbered = False
             self._time.push(-1 if time is None or time < 0 else time)
             self._type.push(type_code)
@@ -235,7 +258,7 @@ class EventEncoder:
                 self._process.push(process)
                 self._add_operation(row, event)
                 self._add_extras(row, event, type_code)
-            elif process in (NEMESIS, WATCH) and event[4] is not None:
+            elif process in (NEMESIS, WATCH) and event[F_FIELD] is not None:
                 self.non_client_events[row] = event
                 self._process.push(-1)
                 self._f.push(0)
@@ -245,7 +268,9 @@ class EventEncoder:
 
     @cython.cfunc
     def _add_operation(self, row: int64, event: tuple[Any, ...]) -> None:
-        f, value, key = event[4], event[5], event[KEY_FIELD]
+        f = event[F_FIELD]
+        value = event[VALUE_FIELD]
+        key = event[KEY_FIELD]
         if f is None:
             if not value or not _is_txn(value):
                 raise UnsupportedEventError
@@ -287,7 +312,8 @@ class EventEncoder:
 
     def finish(self) -> dict[str, Any]:
         """Return the fields by name. Each column is an `array`, and a missing time is -1."""
-        size, names = self._time.size, Op.__struct_fields__
+        size = self._time.size
+        names = Op.__struct_fields__
         return {
             "time": self._time.finish(),
             "process": self._process.finish(),
@@ -339,9 +365,12 @@ class MicroOpDecoder:
     _f_names: Any
 
     def __init__(self, columns: Any) -> None:
-        self._line, self._f = memoryview(columns.line), memoryview(columns.f)
-        self._key, self._value = memoryview(columns.key), memoryview(columns.value)
-        self._size, self._elements = memoryview(columns.size), memoryview(columns.elements)
+        self._line = memoryview(columns.line)
+        self._f = memoryview(columns.f)
+        self._key = memoryview(columns.key)
+        self._value = memoryview(columns.value)
+        self._size = memoryview(columns.size)
+        self._elements = memoryview(columns.elements)
         self._f_names = columns.f_names
 
     @cython.cfunc
@@ -372,7 +401,9 @@ def decode_ops(columns: Any, start: int64, stop: int64) -> list[Any]:
     value_a: Int64Array = memoryview(columns.value_a)
     value_b: Int64Array = memoryview(columns.value_b)
     micro_ops: MicroOpDecoder = MicroOpDecoder(columns.micro_ops)
-    names, f_names, objects = Op.__struct_fields__, columns.f_names, columns.objects
+    names = Op.__struct_fields__
+    f_names = columns.f_names
+    objects = columns.objects
     extras = [(names.index(name), memoryview(column)) for name, column in columns.extras.items()]
     fields: list[Any] = [UNSET_FIELD] * len(names)
     ops = []
@@ -380,14 +411,17 @@ def decode_ops(columns: Any, start: int64, stop: int64) -> list[Any]:
         if process[row] < 0:
             ops.append(columns.non_client_ops[row])
             continue
-        fields[0], fields[1], fields[2] = row, time[row], process[row]
-        fields[3], fields[4] = OP_TYPES[types[row]], f_names[f[row]]
+        fields[INDEX_FIELD] = row
+        fields[TIME_FIELD] = time[row]
+        fields[PROCESS_FIELD] = process[row]
+        fields[TYPE_FIELD] = OP_TYPES[types[row]]
+        fields[F_FIELD] = f_names[f[row]]
         if value_a[row] == ABSENT:
-            fields[5] = micro_ops.decode(row, value_b[row], objects)
+            fields[VALUE_FIELD] = micro_ops.decode(row, value_b[row], objects)
         elif value_b[row] == ABSENT:
-            fields[5] = _decode(value_a[row], objects)
+            fields[VALUE_FIELD] = _decode(value_a[row], objects)
         else:
-            fields[5] = [_decode(value_a[row], objects), _decode(value_b[row], objects)]
+            fields[VALUE_FIELD] = [_decode(value_a[row], objects), _decode(value_b[row], objects)]
         fields[KEY_FIELD] = _decode(key[row], objects)
         for field, column in extras:
             fields[field] = _decode(column[row], columns.extra_objects)

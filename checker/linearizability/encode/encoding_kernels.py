@@ -81,7 +81,8 @@ class RowTable:
     _slots: Int32Array  # Row IDs or -1. The length is a power of two, and at most half are used.
 
     def __init__(self, width: int) -> None:
-        self.count, self.candidate = 0, new_column(width)
+        self.count = 0
+        self.candidate = new_column(width)
         self.rows = self._storage = new_column(8 * width)
         self._slots = new_column(16, "i", -1)
 
@@ -104,7 +105,8 @@ class RowTable:
             self._grow()
         slot = self._first_slot(self.candidate, 0)
         while self._slots[slot] >= 0:
-            offset, i = self._slots[slot] * width, 0
+            offset = self._slots[slot] * width
+            i = 0
             while i < width and self.rows[offset + i] == self.candidate[i]:
                 i += 1
             if i == width:
@@ -167,13 +169,20 @@ class EventPartitioner:
     def __init__(self, lines: integer_encoding.EventColumns) -> None:
         """Prepare to split the integer-encoded events `lines`."""
         types = as_buffer(lines.type, "b")
-        self._lines, self._types, self._partner = lines, types, as_buffer(lines.partner)
-        self._classes, self._keys = RowTable(CLASS_ROW_WIDTH), RowTable(1)
+        self._lines = lines
+        self._types = types
+        self._partner = as_buffer(lines.partner)
+        self._classes = RowTable(CLASS_ROW_WIDTH)
+        self._keys = RowTable(1)
         self._class_by_line = new_column(len(types), "i", -1)
         max_ops = types.tobytes().count(TYPE_INVOKE)
-        self._key_by_class, self._local_ids = new_column(max_ops, "i"), new_column(max_ops, "i")
-        self._class_counts, self._op_counts = new_column(max_ops, "i"), new_column(max_ops, "i")
-        self.invoked_count, self.ok_count, self.needs_validation = max_ops, 0, False
+        self._key_by_class = new_column(max_ops, "i")
+        self._local_ids = new_column(max_ops, "i")
+        self._class_counts = new_column(max_ops, "i")
+        self._op_counts = new_column(max_ops, "i")
+        self.invoked_count = max_ops
+        self.ok_count = 0
+        self.needs_validation = False
 
     def classify(self, semantics: op_semantics.OpSemantics) -> IntColumn:
         """Group the operations by key and into classes, and return the code of each key.
@@ -195,31 +204,49 @@ class EventPartitioner:
         takes_process: int64 = semantics.takes_process
         is_split: int64 = semantics.is_split
         row: Int64Array = self._classes.candidate
-        for i in range(len(self._types)):
-            if self._types[i] != TYPE_INVOKE:
+
+        for invocation in range(len(self._types)):
+            if self._types[invocation] != TYPE_INVOKE:
                 continue
-            j, info = self._partner[i], 4 * f_of[i]
-            outcome = self._types[j] if j >= 0 else TYPE_INFO
-            f, arg0, arg1, key = op_info[info + NAME_ID], value0[i], value1[i], key_of[i]
-            result_mode, string_count = op_info[info + RESULT_MODE], op_info[info + STRING_COUNT]
+            completion = self._partner[invocation]
+            info = 4 * f_of[invocation]
+            outcome = self._types[completion] if completion >= 0 else TYPE_INFO
+            f = op_info[info + NAME_ID]
+            arg0 = value0[invocation]
+            arg1 = value1[invocation]
+            key = key_of[invocation]
+            result_mode = op_info[info + RESULT_MODE]
+            string_count = op_info[info + STRING_COUNT]
             result0 = result1 = ABSENT
             if f < 0 or (f == cas_id and arg1 == ABSENT):
                 self.needs_validation = True
                 continue
+
             if outcome == TYPE_OK:
                 self.ok_count += 1
-                result0, result1 = value0[j], value1[j]
+                result0 = value0[completion]
+                result1 = value1[completion]
                 if result_mode == RESULT_IGNORED:
-                    result0, result1 = NULL_CODE, ABSENT
+                    result0 = NULL_CODE
+                    result1 = ABSENT
             elif outcome == TYPE_FAIL:
-                f, result0, result1 = op_info[info + FAILURE_ID], observed0[j], observed1[j]
-                if f < 0 or not error_info[2 * error_of[j] + (result0 != ABSENT)]:
+                f = op_info[info + FAILURE_ID]
+                result0 = observed0[completion]
+                result1 = observed1[completion]
+                # Each error has two flags: without and with an observed value.
+                error_index: int64 = 2 * error_of[completion] + (0 if result0 == ABSENT else 1)
+                if f < 0 or not error_info[error_index]:
                     continue
-            if j >= 0 and key_of[j] != key and key_of[j] != ABSENT:
+            if completion >= 0 and key_of[completion] != key and key_of[completion] != ABSENT:
                 self.needs_validation = True
-            row[COL_F], row[COL_ARG0], row[COL_ARG1] = f, arg0, arg1
-            row[COL_RESULT0], row[COL_RESULT1] = result0, result1
-            row[COL_PROCESS], row[COL_KEY] = process_of[i] if takes_process else ABSENT, key
+
+            row[COL_F] = f
+            row[COL_ARG0] = arg0
+            row[COL_ARG1] = arg1
+            row[COL_RESULT0] = result0
+            row[COL_RESULT1] = result1
+            row[COL_PROCESS] = process_of[invocation] if takes_process else ABSENT
+            row[COL_KEY] = key
             new_id = self._classes.count
             class_id = self._classes.intern_candidate()
             if class_id == new_id:
@@ -227,10 +254,11 @@ class EventPartitioner:
                     result_mode, string_count, arg0, arg1, result0, result1
                 ):
                     self.needs_validation = True
-                k = self._keys.intern_code(key if is_split else ABSENT)
-                self._key_by_class[class_id], self._local_ids[class_id] = k, self._class_counts[k]
-                self._class_counts[k] += 1
-            self._class_by_line[i] = class_id
+                key_id = self._keys.intern_code(key if is_split else ABSENT)
+                self._key_by_class[class_id] = key_id
+                self._local_ids[class_id] = self._class_counts[key_id]
+                self._class_counts[key_id] += 1
+            self._class_by_line[invocation] = class_id
             self._op_counts[self._key_by_class[class_id]] += 1
         return self._keys.to_column()
 
@@ -246,9 +274,11 @@ class EventPartitioner:
         op_starts: Int64Array = by_key[1]
         class_starts: Int64Array = by_key[2]
         next_op: Int64Array = new_column(key_count)
-        for k in range(key_count):
-            next_op[k], op_starts[k + 1] = op_starts[k], op_starts[k] + self._op_counts[k]
-            class_starts[k + 1] = class_starts[k] + self._class_counts[k]
+        for key_id in range(key_count):
+            next_op[key_id] = op_starts[key_id]
+            op_starts[key_id + 1] = op_starts[key_id] + self._op_counts[key_id]
+            class_starts[key_id + 1] = class_starts[key_id] + self._class_counts[key_id]
+
         size = op_starts[key_count]
         by_op = (
             new_column(size),
@@ -260,6 +290,7 @@ class EventPartitioner:
         ret: Int64Array = by_op[1]
         class_ids: Int32Array = by_op[2]
         op_ids: Int64Array = by_op[3]
+
         op_by_line: Int32Array = new_column(len(self._types), "i")
         # At position `moved[m]`, the event `replacement[m]` is visited instead.
         moved: Int64Array = as_buffer(sorted(order))
@@ -270,18 +301,21 @@ class EventPartitioner:
             if m < len(moved) and position == moved[m]:
                 line = replacement[m]
                 m += 1
-            i = line if self._types[line] == TYPE_INVOKE else self._partner[line]
-            class_id = -1 if self._types[line] == TYPE_INFO else self._class_by_line[i]
+            invocation = line if self._types[line] == TYPE_INVOKE else self._partner[line]
+            class_id = -1 if self._types[line] == TYPE_INFO else self._class_by_line[invocation]
             if class_id < 0:
                 continue
-            k = self._key_by_class[class_id]
-            if i == line:
-                op = next_op[k]
-                op_by_line[i], next_op[k] = op, op + 1
-                call[op], class_ids[op], op_ids[op] = event_counts[k], self._local_ids[class_id], i
+            key_id = self._key_by_class[class_id]
+            if invocation == line:
+                op = next_op[key_id]
+                op_by_line[invocation] = op
+                next_op[key_id] = op + 1
+                call[op] = event_counts[key_id]
+                class_ids[op] = self._local_ids[class_id]
+                op_ids[op] = invocation
             else:
-                ret[op_by_line[i]] = event_counts[k]
-            event_counts[k] += 1
+                ret[op_by_line[invocation]] = event_counts[key_id]
+            event_counts[key_id] += 1
         return (*by_key, *by_op, self._sort_classes_by_key(class_starts))
 
     @cython.cfunc
@@ -360,32 +394,40 @@ def assign_value_ids(
     failed_id: int64 = name_ids[2]
     values: RowTable = RowTable(1)
     values.intern_code(initial_code)
-    for c in range(len(kind)):
-        offset = CLASS_ROW_WIDTH * c
-        f, new[c] = rows[offset + COL_F], -1
+    for class_id in range(len(kind)):
+        offset = CLASS_ROW_WIDTH * class_id
+        f = rows[offset + COL_F]
+        new[class_id] = -1
         if f == write_id and rows[offset + COL_ARG1] != ABSENT:
             return 0, 0
         if f == write_id or f == cas_id:
-            new[c] = values.intern_code(rows[offset + (COL_ARG0 if f == write_id else COL_ARG1)])
+            new[class_id] = values.intern_code(
+                rows[offset + (COL_ARG0 if f == write_id else COL_ARG1)]
+            )
+
     written_count = values.count
-    for c in range(len(kind)):
-        offset = CLASS_ROW_WIDTH * c
-        f, seen, old[c] = rows[offset + COL_F], rows[offset + COL_RESULT0], -1
+    for class_id in range(len(kind)):
+        offset = CLASS_ROW_WIDTH * class_id
+        f = rows[offset + COL_F]
+        seen = rows[offset + COL_RESULT0]
+        old[class_id] = -1
         if f == write_id:
-            kind[c], seen = WRITE, ABSENT
+            kind[class_id] = WRITE
+            seen = ABSENT
         elif f == cas_id:
-            kind[c], seen = CAS, rows[offset + COL_ARG0]
+            kind[class_id] = CAS
+            seen = rows[offset + COL_ARG0]
         elif seen == ABSENT:
-            kind[c] = FAILED_CAS if f == failed_id else NO_OP
+            kind[class_id] = FAILED_CAS if f == failed_id else NO_OP
             seen = rows[offset + COL_ARG0] if f == failed_id else ABSENT
         elif rows[offset + COL_RESULT1] != ABSENT:
             return 0, 0
         else:
-            kind[c] = (
+            kind[class_id] = (
                 IMPOSSIBLE_FAILURE if f == failed_id and seen == rows[offset + COL_ARG0] else READ
             )
         if seen != ABSENT:
-            old[c] = values.intern_code(seen)
+            old[class_id] = values.intern_code(seen)
     return values.count, written_count
 
 
@@ -410,11 +452,14 @@ def expand_classes_to_ops(
     """
     failed_cas_count: int64 = 0
     for i in range(len(class_ids)):
-        c = class_ids[i]
-        kind[i], old[i], new[i] = class_kind[c], class_old[c], class_new[c]
-        failed_cas_count += class_kind[c] == FAILED_CAS
-        if class_new[c] >= 0:
-            if is_written[class_new[c]]:
+        class_id = class_ids[i]
+        kind[i] = class_kind[class_id]
+        old[i] = class_old[class_id]
+        new[i] = class_new[class_id]
+        if class_kind[class_id] == FAILED_CAS:
+            failed_cas_count += 1
+        if class_new[class_id] >= 0:
+            if is_written[class_new[class_id]]:
                 return -1
-            is_written[class_new[c]] = True
+            is_written[class_new[class_id]] = True
     return failed_cas_count

@@ -85,7 +85,8 @@ else:
 MAX_CONFIGS = 2000  # limit on the size of the frontier
 # Total dominance checks. The sweep cannot be interrupted, so it must take about a second at most.
 MAX_COMPARISONS = 20_000_000 if cython.compiled else 1_000_000
-PLACED, GAVE_UP = -1, -2
+PLACED = -1
+GAVE_UP = -2
 
 # The moves of a configuration: stay, advance along its chain, or switch to another block.
 STAY = cython.declare(int64, 0)
@@ -203,33 +204,45 @@ class _Sweep:
         self, ops: register_values.RegisterColumns, blocks: block_table.BlockTable
     ) -> None:
         self.call, self.ret, self.kind, self.old, self.new = ops
-        self.state, self.writer, self.block = blocks.state, blocks.writer, blocks.block
-        self.position, self.successor = blocks.position, blocks.successor
-        self.min_ret, self.max_call = blocks.min_ret, blocks.max_call
-        self.prior_call, self.start, self.end = blocks.prior_call, blocks.start, blocks.end
-        self.heads, self.zone = blocks.heads, blocks.zone
-        by_rank, by_value = (
-            new_column(len(self.zone), "q", -1),
-            new_column(len(self.state), "q", -1),
-        )
-        self.event_op, self.max_block_end = by_rank, by_rank[:]
-        self.last_fail_ret, self.last_fail_call = by_value, by_value[:]
-        self.first_cas, self.next_cas = by_value[:], by_value[:]
-        self.comparisons_left, self.call_count = MAX_COMPARISONS, 0
-        self.ready, self.plain = [], []
+        self.state = blocks.state
+        self.writer = blocks.writer
+        self.block = blocks.block
+        self.position = blocks.position
+        self.successor = blocks.successor
+        self.min_ret = blocks.min_ret
+        self.max_call = blocks.max_call
+        self.prior_call = blocks.prior_call
+        self.start = blocks.start
+        self.end = blocks.end
+        self.heads = blocks.heads
+        self.zone = blocks.zone
+        by_rank = new_column(len(self.zone), "q", -1)
+        by_value = new_column(len(self.state), "q", -1)
+        self.event_op = by_rank
+        self.max_block_end = by_rank[:]
+        self.last_fail_ret = by_value
+        self.last_fail_call = by_value[:]
+        self.first_cas = by_value[:]
+        self.next_cas = by_value[:]
+        self.comparisons_left = MAX_COMPARISONS
+        self.call_count = 0
+        self.ready = []
+        self.plain = []
 
     def run(self, end: int64) -> int:
         """Sweep over the events up to number `end`, and return as `place_failed_cas` does."""
         config: _SweepConfig = _SweepConfig()
         config.value = config.block = INITIAL_VALUE_ID
         config.epoch_start = config.block_start = -1
-        config.plain_used, config.consumed = 0, []
+        config.plain_used = 0
+        config.consumed = []
         self.frontier = [config]
         cut: int64
         last: int64
         for cut, last in self._prepare_events(end):
             for now in range(max(cut, 0), last + 1):
-                i, self.now = self.event_op[now], now
+                i = self.event_op[now]
+                self.now = now
                 if i < 0:
                     continue
                 value = self.new[i] if self.new[i] >= 0 else self.old[i]
@@ -244,12 +257,8 @@ class _Sweep:
                         self._move(config, value, SWITCH_BLOCK)
                     elif fail_call < 0:
                         self._start_epoch(config, value)
-                    elif config.value != value or config.epoch_start > fail_call:
-                        self._move(config, config.value, STAY)
-                    elif self.max_call[value] < now:
-                        self._advance_chain(config)
-                        if self.successor[value] < 0:
-                            self._overwrite(config)
+                    else:
+                        self._justify_failure(config, value, fail_call)
                     if len(self.next_frontier) >= MAX_CONFIGS or self.comparisons_left < 0:
                         return GAVE_UP
                 if not self.next_frontier:
@@ -283,7 +292,9 @@ class _Sweep:
         last_block = INITIAL_VALUE_ID  # the block with that start
         last_fail_ret: int64 = -1  # the last return of a relevant failure
         for i in range(len(self.call)):
-            call, ret, kind = self.call[i], self.ret[i], self.kind[i]
+            call = self.call[i]
+            ret = self.ret[i]
+            kind = self.kind[i]
             if call > end:
                 break
             if call > start > cut and self.end[last_block] > start:
@@ -299,16 +310,13 @@ class _Sweep:
                     self.last_fail_ret[value] = max(self.last_fail_ret[value], ret)
                     self.last_fail_call[value] = call
             elif self.new[i] >= 0 and self.state[value] == OPTIONAL:
-                self._add_optional_block(value, call)
-                if kind == CAS:
-                    self.position[value] = FOREVER  # It belongs to the block of its expected value.
-                    self.next_cas[value] = self.first_cas[self.old[i]]
-                    self.first_cas[self.old[i]] = value
+                self._add_optional_block(i)
             elif kind != NO_OP:
                 if ret == self.min_ret[value] and ret < FOREVER:
                     self.event_op[ret] = i
                 if kind == WRITE and self.start[value] > start:
-                    start, last_block = self.start[value], value
+                    start = self.start[value]
+                    last_block = value
         if last_fail_ret > cut:
             _add_span(spans, cut, end)
         return spans
@@ -324,11 +332,18 @@ class _Sweep:
             self.max_block_end[rank] = max(self.max_block_end[rank], self.max_block_end[rank - 1])
 
     @cython.cfunc
-    def _add_optional_block(self, value: int64, call: int64) -> None:
+    def _add_optional_block(self, op: int64) -> None:
         """Give an indeterminate write that no operation saw its own block, with no deadline."""
-        self.block[value], self.position[value], self.prior_call[value] = value, 0, -1
+        value: int64 = self.new[op]
+        self.block[value] = value
+        self.position[value] = 0
+        self.prior_call[value] = -1
         self.start[value] = FOREVER
-        self.max_call[value] = self.end[value] = call
+        self.max_call[value] = self.end[value] = self.call[op]
+        if self.kind[op] == CAS:
+            self.position[value] = FOREVER  # It belongs to the block of its expected value.
+            self.next_cas[value] = self.first_cas[self.old[op]]
+            self.first_cas[self.old[op]] = value
 
     @cython.cfunc
     def _can_conflict(self, value: int64, call: int64, ret: int64) -> bool:
@@ -342,12 +357,14 @@ class _Sweep:
         another block is observed both before and after such a point. Blocks never overlap, so it
         suffices to check the last one that starts before a given rank.
         """
-        successor, block = self.successor[value], self.block[value]
-        f, s = self.start[block], self.end[block]
+        successor = self.successor[value]
+        block = self.block[value]
+        first_ret = self.start[block]
+        last_call = self.end[block]
         return not (
             (successor >= 0 and self.min_ret[successor] < ret)
-            or self.max_block_end[ret] > max(f, s)
-            or self.zone[(f if f < s else ret) + 1] > call
+            or self.max_block_end[ret] > max(first_ret, last_call)
+            or self.zone[(first_ret if first_ret < last_call else ret) + 1] > call
         )
 
     # The moves of a configuration. Each adds its result to `next_frontier`.
@@ -380,7 +397,9 @@ class _Sweep:
         STAY adds no write, because the value can have been written earlier. ADVANCE reaches it
         through compare-and-sets on the current value. SWITCH_BLOCK overwrites the current value.
         """
-        now, block, writer = self.now, self.block[value], self.writer[value]
+        now = self.now
+        block = self.block[value]
+        writer = self.writer[value]
         can_start: bool = writer >= 0 and self.call[writer] < now and self.prior_call[value] < now
         if block == config.block:
             if self.position[value] <= self.position[config.value]:
@@ -394,6 +413,17 @@ class _Sweep:
                 self._move(config, config.value, STAY)
             if can_start and self.end[config.block] < now:
                 self._move(config, value, SWITCH_BLOCK)
+
+    @cython.cfunc
+    @cython.inline
+    def _justify_failure(self, config: _SweepConfig, expected: int64, fail_call: int64) -> None:
+        """Make each move after which the value has differed from `expected` since `fail_call`."""
+        if config.value != expected or config.epoch_start > fail_call:
+            self._move(config, config.value, STAY)
+        elif self.max_call[expected] < self.now:
+            self._advance_chain(config)
+            if self.successor[expected] < 0:
+                self._overwrite(config)
 
     @cython.cfunc
     def _advance_chain(self, config: _SweepConfig) -> None:
@@ -420,16 +450,20 @@ class _Sweep:
         for block in self.ready:
             if block != config.block and not config.has_consumed(block):
                 self._move(config, block, SWITCH_BLOCK)
-        used = config.plain_used + self._is_plain(config.block)
+        used = config.plain_used
+        if self._is_plain(config.block):
+            used += 1
         for block in config.consumed:
-            used += self._is_plain(block)
+            if self._is_plain(block):
+                used += 1
         if used < len(self.plain):
             self._move(config, self.plain[len(self.plain) - 1], SWITCH_BLOCK)
 
     @cython.cfunc
     def _update_ready_blocks(self) -> None:
         """Update `ready` and `plain` with the writes that were called before now."""
-        blocks, self.ready = self.ready, []
+        blocks = self.ready
+        self.ready = []
         while self.call_count < len(self.call) and self.call[self.call_count] < self.now:
             value = self.new[self.call_count]
             if self.kind[self.call_count] == WRITE and self.start[value] > self.now:
@@ -449,10 +483,12 @@ class _Sweep:
         The result forgets the consumed blocks that can no longer start.
         """
         new: _SweepConfig = _SweepConfig.__new__(_SweepConfig)
-        new.value, new.block = value, self.block[value] if move == SWITCH_BLOCK else config.block
+        new.value = value
+        new.block = self.block[value] if move == SWITCH_BLOCK else config.block
         new.epoch_start = config.epoch_start if move == STAY else self.now
         new.block_start = self.now if move == SWITCH_BLOCK else config.block_start
-        new.plain_used, new.consumed = config.plain_used, []
+        new.plain_used = config.plain_used
+        new.consumed = []
         block: int64
         for block in config.consumed:
             self._consume(new, block)
@@ -489,8 +525,10 @@ class _Sweep:
     def _dominates(self, a: _SweepConfig, b: _SweepConfig) -> bool:
         """Return whether `a` allows every future that `b` does, which makes `b` redundant."""
         now = self.now
-        is_a_plain, is_b_plain = self._is_plain(a.block), self._is_plain(b.block)
-        used_a, used_b = a.plain_used + is_a_plain, b.plain_used + is_b_plain
+        is_a_plain = self._is_plain(a.block)
+        is_b_plain = self._is_plain(b.block)
+        used_a = a.plain_used + 1 if is_a_plain else a.plain_used
+        used_b = b.plain_used + 1 if is_b_plain else b.plain_used
         if used_a > used_b:
             return False
         block: int64

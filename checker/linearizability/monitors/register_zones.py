@@ -85,13 +85,16 @@ def check_zones(ops: RegisterColumns, end: int64, blocks: BlockTable) -> ZoneVio
     min_ret: Int64Array = blocks.min_ret
     max_call: Int64Array = blocks.max_call
     for value in range(len(state)):
-        state[value], min_ret[value] = UNWRITTEN, FOREVER
+        state[value] = UNWRITTEN
+        min_ret[value] = FOREVER
         writer[value] = successor[value] = block[value] = max_call[value] = -1
-    state[INITIAL_VALUE_ID], min_ret[INITIAL_VALUE_ID] = NEEDED, -1
+    state[INITIAL_VALUE_ID] = NEEDED
+    min_ret[INITIAL_VALUE_ID] = -1
     call_count: int64 = bisect_right(ops.call, end)
     for i in range(call_count):
         if new[i] >= 0:
-            state[new[i]], writer[new[i]] = OPTIONAL, i
+            state[new[i]] = OPTIONAL
+            writer[new[i]] = i
     violation = _mark_needed(ops, call_count, end, blocks)
     if violation[0] == NO_VIOLATION:
         violation = _link_chains(ops, call_count, end, blocks)
@@ -137,11 +140,13 @@ def _mark_needed(
         if ret[i] < min_ret[value]:
             min_ret[value] = ret[i]
         max_call[value] = call[i]
-        witness, value = i, old[i]
+        witness = i
+        value = old[i]
         while value >= 0 and state[value] != NEEDED:
             if state[value] == UNWRITTEN:
                 return PHANTOM, ret[i], i, -1
-            state[value], witness_of[value] = NEEDED, witness
+            state[value] = NEEDED
+            witness_of[value] = witness
             witness = writer[value]
             value = old[witness]
     return NO_VIOLATION, end, -1, -1
@@ -168,7 +173,8 @@ def _link_chains(
     successor: Int64Array = blocks.successor
     max_call: Int64Array = blocks.max_call
     heads: Int64Array = blocks.heads
-    heads[0], count = INITIAL_VALUE_ID, 1
+    heads[0] = INITIAL_VALUE_ID
+    count = 1
     for i in range(call_count):
         value = new[i]
         if value < 0 or state[value] != NEEDED:
@@ -214,16 +220,24 @@ def _check_within_blocks(ops: RegisterColumns, end: int64, blocks: BlockTable) -
         head = heads[i]
         if head < 0:
             break
-        value, position, start, prior_call = head, 0, FOREVER, -1
+        value = head
+        position = 0
+        start = FOREVER
+        prior_call = -1
         while value >= 0:
-            block[value], position_of[value], prior_call_of[value] = head, position, prior_call
+            block[value] = head
+            position_of[value] = position
+            prior_call_of[value] = prior_call
             if value != INITIAL_VALUE_ID and min_ret[value] < call[writer[value]]:
                 return ORDER_WITHIN_BLOCK, min_ret[value], value, -1
             if min_ret[value] < prior_call:
                 return ORDER_WITHIN_BLOCK, _return_rank(ops, prior_call, end), value, -1
-            start, prior_call = min(start, min_ret[value]), max(prior_call, max_call[value])
-            value, position = successor[value], position + 1
-        start_of[head], end_of[head] = start, prior_call
+            start = min(start, min_ret[value])
+            prior_call = max(prior_call, max_call[value])
+            value = successor[value]
+            position += 1
+        start_of[head] = start
+        end_of[head] = prior_call
     for value in range(len(min_ret)):
         if block[value] < 0 and state[value] == NEEDED:
             return CAS_CYCLE, end, -1, -1
@@ -243,32 +257,43 @@ def _check_between_blocks(ops: RegisterColumns, end: int64, blocks: BlockTable) 
     """
     zone: Int64Array = blocks.zone
     heads: Int64Array = blocks.heads
-    f: Int64Array = blocks.start
-    s: Int64Array = blocks.end
+    first_ret: Int64Array = blocks.start
+    last_call: Int64Array = blocks.end
+
+    # Index the forward zones by their starts.
     for i in range(len(zone)):
         zone[i] = -1
     for i in range(len(heads)):
-        b = heads[i]
-        if b < 0:
+        block = heads[i]
+        if block < 0:
             break
-        if f[b] < s[b]:
-            zone[f[b] + 1] = s[b]
+        if first_ret[block] < last_call[block]:
+            zone[first_ret[block] + 1] = last_call[block]
+
+    # Look for two that overlap. Each entry becomes the end of the last zone that starts earlier.
     last_end = -1
     for i in range(len(zone)):
-        zone_end, zone[i] = zone[i], last_end
+        zone_end = zone[i]
+        zone[i] = last_end
         if zone_end >= 0:
             if i - 1 < last_end:
                 rank = max(_return_rank(ops, last_end, end), _return_rank(ops, zone_end, end))
                 return ORDER_BETWEEN_BLOCKS, rank, last_end, zone_end
             last_end = zone_end
+
+    # Look for a backward zone inside a forward zone.
     for i in range(len(heads)):
-        b = heads[i]
-        if b < 0:
+        block = heads[i]
+        if block < 0:
             break
-        outer_end = zone[s[b] + 1]
-        if s[b] <= f[b] < outer_end:
-            rank = max(f[b], _return_rank(ops, s[b], end), _return_rank(ops, outer_end, end))
-            return ORDER_BETWEEN_BLOCKS, rank, outer_end, s[b]
+        outer_end = zone[last_call[block] + 1]
+        if last_call[block] <= first_ret[block] < outer_end:
+            rank = max(
+                first_ret[block],
+                _return_rank(ops, last_call[block], end),
+                _return_rank(ops, outer_end, end),
+            )
+            return ORDER_BETWEEN_BLOCKS, rank, outer_end, last_call[block]
     return NO_VIOLATION, end, -1, -1
 
 

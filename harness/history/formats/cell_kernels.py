@@ -1,4 +1,4 @@
-"""The inner loops of tabular.py and table_cells.py. See harness/base/kernels.py."""
+"""The inner loops that read CSV rows and table cells. See harness/base/kernels.py."""
 
 from __future__ import annotations
 
@@ -39,13 +39,18 @@ class CsvColumns:
     _first_name: Any
 
     def __init__(self, reader: Any) -> None:
-        self._reader, self._distinct, self._first_name = reader, [], ""
-        self.line, self.lines, self.columns = 1, [], []
+        self._reader = reader
+        self._distinct = []
+        self._first_name = ""
+        self.line = 1
+        self.lines = []
+        self.columns = []
 
     def set_header(self, names: list[Any]) -> None:
         """Create a column for each name."""
         self._first_name = names[0]
-        self.columns, self._distinct = [[] for _ in names], [{} for _ in names]
+        self.columns = [[] for _ in names]
+        self._distinct = [{} for _ in names]
 
     def add_regular_rows(self) -> Any:
         """Add rows, and return the first that may be blank, malformed or a header, or else None."""

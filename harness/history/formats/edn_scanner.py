@@ -91,14 +91,21 @@ class EdnScanner:
     _shared_ints: list[Any]
 
     def __init__(self, data: bytes, fields: frozenset[Any], notations: Any) -> None:
-        self.offset, self.line, self._notation, self._is_compared = 0, 1, None, False
-        self._key_notations, self._other_notations = notations.map_keys, notations.others
+        self.offset = 0
+        self.line = 1
+        self._notation = None
+        self._is_compared = False
+        self._key_notations = notations.map_keys
+        self._other_notations = notations.others
         self._token_notations = [None] * TOKEN_SLOTS
-        self._data, self._bytes, self._fields = data, memoryview(data), fields
+        self._data = data
+        self._bytes = memoryview(data)
+        self._fields = fields
         self._classes = memoryview(bytes(map(_classify_byte, range(256))))
         self._token_starts = memoryview(array("q", [0]) * TOKEN_SLOTS)
         self._token_sizes = memoryview(array("q", [0]) * TOKEN_SLOTS)
-        self._token_values, self._shared_ints = [None] * TOKEN_SLOTS, []
+        self._token_values = [None] * TOKEN_SLOTS
+        self._shared_ints = []
 
     def scan_entries(self, stop: int64) -> tuple[list[Any], list[Any]]:
         """Parse entries until `offset` reaches `stop`, or the next form is not supported.
@@ -106,16 +113,20 @@ class EdnScanner:
         Returns:
             The line numbers, and the entries. `offset` is then at the end of the last entry.
         """
-        lines, entries = [], []
+        lines = []
+        entries = []
         while self.offset < stop:
-            offset, line = self.offset, self.line
-            key_count, other_count = len(self._key_notations), len(self._other_notations)
+            offset = self.offset
+            line = self.line
+            key_count = len(self._key_notations)
+            other_count = len(self._other_notations)
             try:
                 self._skip_blanks()
                 first_line = self.line
                 entry: dict[Any, Any] = self._read_entry()
             except (ValueError, TypeError, IndexError):  # IndexError is the end of the data.
-                self.offset, self.line = offset, line
+                self.offset = offset
+                self.line = line
                 self._truncate_notations(key_count, other_count)
                 break
             if type(entry.get("process")) is str:
@@ -146,7 +157,8 @@ class EdnScanner:
         entry: dict[Any, Any] = {}
         is_keyword: bool = False
         while self._skip_blanks() != ord("}"):
-            name, size = self._read_form(1, True), len(entry)
+            name = self._read_form(1, True)
+            size = len(entry)
             self._is_compared = name in COMPARED_FIELDS
             value = entry[name] = self._read_form(1, name in self._fields)
             if len(entry) == size or type(name) is not str:
@@ -172,7 +184,8 @@ class EdnScanner:
         while True:
             byte: int64 = self._bytes[i]
             if self._classes[byte] == BLANK:
-                self.line += byte == ord("\n")
+                if byte == ord("\n"):
+                    self.line += 1
                 i += 1
             elif byte == ord(";"):
                 while self._bytes[i] != ord("\n"):
@@ -273,7 +286,7 @@ class EdnScanner:
     def _read_word(self, depth: int64, keep: bool) -> Any:
         start = self.offset
         first: int64 = self._bytes[start]
-        digits_start: int64 = start + (first == ord("-"))
+        digits_start: int64 = start + 1 if first == ord("-") else start
         i: int64 = digits_start
         number: int64 = 0
         while self._class_at(i) == DIGIT and i - digits_start < MAX_DIGITS:
@@ -324,7 +337,8 @@ class EdnScanner:
                 self._notation = self._token_notations[slot]
                 return self._token_values[slot]
         value = _parse_token(self._data[start : self.offset].decode("utf-8"))
-        self._token_starts[slot], self._token_sizes[slot] = start, size
+        self._token_starts[slot] = start
+        self._token_sizes[slot] = size
         self._notation = self._token_notations[slot] = type(value)
         if type(value) not in (str, int, float):
             value = strip_notation(value)

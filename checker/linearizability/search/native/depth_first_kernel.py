@@ -111,11 +111,16 @@ class DepthFirstKernel:
         `choices` is the stack of choice points, which is used as a ring buffer. It is a uint64
         array of shape (a power of two, CHOICE_COLUMN_COUNT).
         """
-        self._class_of, self._slot = memoryview(tables.class_of), memoryview(tables.slot)
-        self._returns, self._called = memoryview(tables.returns), memoryview(tables.called)
-        self._kinds, self._next = memoryview(tables.kinds), memoryview(tables.next)
-        self._order, self._choices = memoryview(tables.order), memoryview(choices)
-        self._slot_op, self._slot_class = new_column(64, "i"), new_column(64, "i")
+        self._class_of = memoryview(tables.class_of)
+        self._slot = memoryview(tables.slot)
+        self._returns = memoryview(tables.returns)
+        self._called = memoryview(tables.called)
+        self._kinds = memoryview(tables.kinds)
+        self._next = memoryview(tables.next)
+        self._order = memoryview(tables.order)
+        self._choices = memoryview(choices)
+        self._slot_op = new_column(64, "i")
+        self._slot_class = new_column(64, "i")
         self._class_slots = new_column(len(self._kinds), "Q")
         self._matches = new_column(MAX_CACHED_STATES, "Q")
         self._previous_op = new_column(len(self._class_of), "i")
@@ -150,7 +155,8 @@ class DepthFirstKernel:
                 self.explored += 1
                 self._stalled += 1
                 if self.step > self.furthest:
-                    self.furthest, self._stalled = self.step, 0
+                    self.furthest = self.step
+                    self._stalled = 0
                 if self._stalled >= max_stalled:
                     return GAVE_UP
                 if self._mark_visited():
@@ -191,14 +197,16 @@ class DepthFirstKernel:
             or self._visited[i + 2] != self._settled
         )
         self._visited[i] = position
-        self._visited[i + 1], self._visited[i + 2] = self._linearized, self._settled
+        self._visited[i + 1] = self._linearized
+        self._visited[i + 2] = self._settled
         return is_new
 
     @cython.cfunc
     def _push_choice_point(self) -> None:
         """Push the current configuration. If the stack is full, its oldest entry is dropped."""
         i = self.top & (len(self._choices) - 1)
-        self._choices[i, SAVED_STEP], self._choices[i, SAVED_STATE] = self.step, self._state
+        self._choices[i, SAVED_STEP] = self.step
+        self._choices[i, SAVED_STATE] = self._state
         self._choices[i, SAVED_LINEARIZED] = self._linearized
         self._choices[i, SAVED_SETTLED] = self._settled
         self._choices[i, TRIED] = self._choices[i, SKIPPED] = 0
@@ -228,6 +236,8 @@ class DepthFirstKernel:
         pending = self._open & ~self._linearized
         returning_bit = bit_at(self._slot[self._returns[self.step]])
         best = self._choose_next_op(pending, self._choices[i, TRIED], returning_bit)
+        # `best` is `score << 6 | slot`. A score below 4 satisfies no read, so first try to skip the
+        # returning write, if it need not change the state.
         if self._settled & returning_bit and not self._choices[i, SKIPPED] and best < 4 << 6:
             self._choices[i, SKIPPED] = 1
             self._linearized |= returning_bit
@@ -246,16 +256,19 @@ class DepthFirstKernel:
     @cython.cfunc
     def _assign_slot(self, slot: int64, op: int64) -> None:
         """Make bit number `slot` of the masks represent the operation `op`."""
-        c, bit = self._class_of[op], bit_at(slot)
-        kind = self._kinds[c]
+        class_id = self._class_of[op]
+        bit = bit_at(slot)
+        kind = self._kinds[class_id]
         self._class_slots[self._slot_class[slot]] &= ~bit
-        self._class_slots[c] |= bit
-        self._slot_op[slot], self._slot_class[slot] = op, c
+        self._class_slots[class_id] |= bit
+        self._slot_op[slot] = op
+        self._slot_class[slot] = class_id
+        # Multiplying by a Boolean avoids an unpredictable branch.
         self._observers = self._observers & ~bit | bit * (kind == OBSERVER)
         self._blind_writes = self._blind_writes & ~bit | bit * (kind == BLIND)
         if len(self._next) <= MAX_CACHED_STATES:
             for state in range(len(self._next)):
-                after = self._next[state, c]
+                after = self._next[state, class_id]
                 is_match: bool = after == state if kind == BLIND else after >= 0
                 self._matches[state] = self._matches[state] & ~bit | bit * is_match
 
@@ -275,7 +288,7 @@ class DepthFirstKernel:
             ops ^= bit
             after = self._next[state, self._slot_class[slot]]
             is_match: bool = after == state if self._blind_writes & bit else after >= 0
-            matching |= bit * is_match
+            matching |= bit * is_match  # Multiplying by a Boolean avoids an unpredictable branch.
         return matching
 
     @cython.cfunc
@@ -294,7 +307,8 @@ class DepthFirstKernel:
         Returns:
             The chosen operation, packed as `score << 6 | slot`, or -1 if there is no candidate.
         """
-        observers, blinds = self._observers & pending, self._blind_writes & pending
+        observers = self._observers & pending
+        blinds = self._blind_writes & pending
         best: int64 = -1
         best_order: int64 = 0
         candidates = pending & ~tried & ~observers
@@ -305,17 +319,19 @@ class DepthFirstKernel:
             after = self._next[self._state, self._slot_class[slot]]
             if after < 0:
                 continue
-            score: int64 = 2 * (bit == returning_bit)
+            score: int64 = 2 if bit == returning_bit else 0
             if after == self._state:
                 score += popcount(blinds & ~self._settled & ~bit)
             else:
                 matching = self._matching_ops(after, pending & ~blinds & ~bit)
                 satisfied = matching & observers
                 score += 4 * popcount(satisfied) + popcount(matching & ~observers)
-                score += 8 * (satisfied & returning_bit != 0)
+                if satisfied & returning_bit:
+                    score += 8
             if score == 0 and blinds & bit:
                 continue
             order = self._order[self._slot_op[slot]]
             if score > best >> 6 or (score == best >> 6 and order < best_order):
-                best, best_order = score << 6 | slot, order
+                best = score << 6 | slot
+                best_order = order
         return best

@@ -47,9 +47,12 @@ else:
 
 # Kernel statuses: target step reached, frontier empty, work limit reached, arrays full.
 DONE, EXHAUSTED, PAUSED, FULL = range(4)
-TRUNCATE, MERGE = 0, 1  # how to reduce a frontier with too many rows
+# How to reduce a frontier with too many rows.
+TRUNCATE = 0
+MERGE = 1
 # Limits on the checkpoints saved by one call of `advance`, and on the rows of each.
-MAX_CHECKPOINTS_PER_RUN, MAX_CHECKPOINT_ROWS = 32, 16
+MAX_CHECKPOINTS_PER_RUN = 32
+MAX_CHECKPOINT_ROWS = 16
 
 # A step may explore this many configurations for each row of `max_rows`.
 EXPANSIONS_PER_ROW = cython.declare(int64, 64)
@@ -60,6 +63,11 @@ PRIORITY_OFFSET = cython.declare(int64, 1 << 29)  # keeps priorities positive
 OBSERVER_WEIGHT = cython.declare(int64, 1 << 14)
 TOMBSTONE = cython.declare(uint64, 0xFFFFFFFFFFFFFFFF)  # replaces the state of a dominated row
 LOW_HALF = cython.declare(int64, 0xFFFFFFFF)
+
+# The order of the masks in a row.
+DONE_MASK = cython.declare(int64, 0)
+GOOD_MASK = cython.declare(int64, 1)
+USED_MASK = cython.declare(int64, 2)
 
 OBSERVER = cython.declare(int64, models.OBSERVER)
 BLIND = cython.declare(int64, models.BLIND)
@@ -92,7 +100,8 @@ class _ConfigSet:
 
     def __init__(self, rows: Any) -> None:
         """Create an empty set in the array `rows`, whose length is a power of two."""
-        self.rows, self.width = memoryview(rows), rows.shape[1] // 3
+        self.rows = memoryview(rows)
+        self.width = rows.shape[1] // 3
         self.heads = np.zeros(len(rows), np.int64).data
         self.count = self.generation = 0
 
@@ -147,22 +156,25 @@ class _ConfigSet:
             A positive number if the row was added, and a negative one otherwise. The absolute value
                 measures the work done: the number of rows compared, plus one.
         """
-        n, width = self.count, self.width
-        bucket = self._bucket(n)
+        staged = self.count
+        width = self.width
+        bucket = self._bucket(staged)
         visited: int64 = 1
         link: int64 = self._chain_start(bucket)
         while link > 0:
             j = link - 1
             visited += 1
-            is_same: bool = self.state(j) == self.state(n)
+            is_same: bool = self.state(j) == self.state(staged)
             for w in range(width):
-                is_same &= self.rows[j, w] == self.rows[n, w]
+                is_same &= self.rows[j, w] == self.rows[staged, w]
             if is_same:
                 is_dominated: bool = True  # by row j
                 dominates: bool = True
                 for w in range(width):
-                    good, used = self.rows[n, width + w], self.rows[n, 2 * width + w]
-                    other_good, other_used = self.rows[j, width + w], self.rows[j, 2 * width + w]
+                    good = self.rows[staged, width + w]
+                    used = self.rows[staged, 2 * width + w]
+                    other_good = self.rows[j, width + w]
+                    other_used = self.rows[j, 2 * width + w]
                     is_dominated &= (good & ~other_good | other_used & ~used) == 0
                     dominates &= (other_good & ~good | used & ~other_used) == 0
                 if is_dominated:
@@ -183,7 +195,7 @@ class _ConfigSet:
     @cython.cfunc
     @cython.inline
     def has_bit(self, j: int64, mask: int64, slot: int64) -> bool:
-        """Return whether row `j` has a slot's bit in `done` (mask 0), `good` (1) or `used` (2)."""
+        """Return whether row `j` has a slot's bit in DONE_MASK, GOOD_MASK or USED_MASK."""
         return self.rows[j, mask * self.width + (slot >> 6)] & bit_at(slot) != 0
 
     @cython.cfunc
@@ -202,7 +214,8 @@ class _ConfigSet:
 
         They may differ in at most `max_distance` bits. The merged row dominates both rows.
         """
-        count, width = self.count, self.width
+        count = self.count
+        width = self.width
         self.clear()
         for j in range(count):
             bucket = self._bucket(j)
@@ -242,7 +255,8 @@ class _ConfigSet:
         for j in range(count):
             score = self._score(j)
             if score > cutoff or (score == cutoff and remaining > 0):
-                remaining -= score == cutoff
+                if score == cutoff:
+                    remaining -= 1
                 self.stage(self, j)
                 self.count += 1
 
@@ -330,18 +344,26 @@ class FrontierKernel:
 
     def __init__(self, tables: search_tables.SearchTables, capacity: int) -> None:
         """Allocate a search with space for `capacity` rows, a power of two. Call `restore` next."""
-        self._class_of, self._slot = memoryview(tables.class_of), memoryview(tables.slot)
-        self._order, self._must = memoryview(tables.order), memoryview(tables.must)
-        self._returns, self._called = memoryview(tables.returns), memoryview(tables.called)
-        self._kinds, self._next = memoryview(tables.kinds), memoryview(tables.next)
+        self._class_of = memoryview(tables.class_of)
+        self._slot = memoryview(tables.slot)
+        self._order = memoryview(tables.order)
+        self._must = memoryview(tables.must)
+        self._returns = memoryview(tables.returns)
+        self._called = memoryview(tables.called)
+        self._kinds = memoryview(tables.kinds)
+        self._next = memoryview(tables.next)
         self._target_states = memoryview(tables.target_states)
         width: int64 = max(1, (tables.bits + 63) // 64)
         self._width = width
-        self._any_state, group_count = len(self._next), 2 * len(self._kinds)
+        self._any_state = len(self._next)
+        group_count = 2 * len(self._kinds)
         self._masks = _zeros((3, self._any_state + 1, width), "Q")
-        self._first_slot, self._active_index = _zeros(group_count, "i"), _zeros(group_count, "i")
-        self._next_slot, self._slot_op = _zeros(tables.bits, "i"), _zeros(tables.bits, "i")
-        self._active, self._active_count = _zeros((2, group_count), "i"), _zeros(2, "q")
+        self._first_slot = _zeros(group_count, "i")
+        self._active_index = _zeros(group_count, "i")
+        self._next_slot = _zeros(tables.bits, "i")
+        self._slot_op = _zeros(tables.bits, "i")
+        self._active = _zeros((2, group_count), "i")
+        self._active_count = _zeros(2, "q")
         self._histogram = _zeros(448 * width + 1, "q")
         self.checkpoint_info = np.zeros((MAX_CHECKPOINTS_PER_RUN, 3), "i")
         self.checkpoint_rows = np.zeros(
@@ -361,14 +383,18 @@ class FrontierKernel:
         shape: Any = capacity, 3 * self._width + 2
         self.front_rows = np.zeros(shape, "Q")
         self._front = _ConfigSet(self.front_rows)
-        self._kept, self._queue = _ConfigSet(np.zeros(shape, "Q")), _ConfigSet(np.zeros(shape, "Q"))
-        self._heap, self._is_in_step = _zeros(capacity, "q"), False
+        self._kept = _ConfigSet(np.zeros(shape, "Q"))
+        self._queue = _ConfigSet(np.zeros(shape, "Q"))
+        self._heap = _zeros(capacity, "q")
+        self._is_in_step = False
 
     def grow(self) -> None:
         """Double the space for rows. A partly processed step starts again."""
-        rows, count = self.front_rows, self._front.count
+        rows = self.front_rows
+        count = self._front.count
         self._allocate_rows(2 * len(rows))
-        self.front_rows[:count], self._front.count = rows[:count], count
+        self.front_rows[:count] = rows[:count]
+        self._front.count = count
 
     def restore(self, step: int64, rows: Any, is_lossy: bool, open_ops: list[int]) -> None:
         """Reset the search to the frontier `rows` before return number `step`.
@@ -377,8 +403,11 @@ class FrontierKernel:
         """
         while len(self.front_rows) < len(rows):
             self.grow()
-        self.front_rows[: len(rows)], self._front.count = rows, len(rows)
-        self.step, self.is_lossy, self._is_in_step = step, is_lossy, False
+        self.front_rows[: len(rows)] = rows
+        self._front.count = len(rows)
+        self.step = step
+        self.is_lossy = is_lossy
+        self._is_in_step = False
         self.work = self.explored = self.peak = self.peak_step = self.checkpoint_count = 0
         self._call_count = self._called[step - 1] if step else 0
         for kind in range(3):
@@ -409,15 +438,12 @@ class FrontierKernel:
         merges: bool = mode == MERGE
         # Leave space for the successors of one row.
         capacity = len(self._heap) - len(self._slot_op) - 2
-        enough = max_rows if max_rows <= NARROW_BEAM_WIDTH else 2 * max_rows
-        max_explored = EXPANSIONS_PER_ROW * max_rows
         self.work = 0
         while self.step < until:
             returning = self._returns[self.step]
-            kind, slot = self._kinds[self._class_of[returning]], self._slot[returning]
-            # The mask that marks it as linearized: 0 is `done`, 1 is `good`, and 2 is `used`.
-            is_optional: bool = kind == BLIND or self._must[returning] != MUST
-            mask = 1 if kind == OBSERVER else 2 if is_optional else 0
+            kind = self._kinds[self._class_of[returning]]
+            slot = self._slot[returning]
+            mask: int64 = self._select_mask(returning, kind)
             if not self._is_in_step:
                 if self.work >= limit:
                     return PAUSED
@@ -429,25 +455,58 @@ class FrontierKernel:
                 self.work += 1 + (self._front.count >> 3)
                 if self._front.count > max_rows or not self._try_retire_in_all(mask, slot):
                     self._begin_step(mask, slot)
-            while self._is_in_step and self._heap_size > 0:
-                if self.work >= limit:
-                    return PAUSED
-                if not merges and (self._kept.count >= enough or self.explored >= max_explored):
-                    self.is_lossy = True
-                    break
-                if self._queue.count > capacity or self._kept.count > capacity:
-                    return FULL
-                j = self._dequeue()
-                if self._queue.state(j) != TOMBSTONE:
-                    self.explored += 1
-                    self._expand(j, kind, slot, merges and self.explored >= max_explored)
             if self._is_in_step:
+                if not self._expand_queue(kind, slot, limit, capacity, max_rows, merges):
+                    return PAUSED if self.work >= limit else FULL
                 self._end_step(mask, slot, max_rows, merges)
             self._close_op(returning)
             self.step += 1
             if self._front.count == 0:
                 return EXHAUSTED
         return DONE
+
+    @cython.cfunc
+    @cython.inline
+    def _select_mask(self, op: int64, kind: int64) -> int64:
+        """Return the mask in which a row marks an operation as linearized."""
+        if kind == OBSERVER:
+            return GOOD_MASK
+        if kind == BLIND or self._must[op] != MUST:
+            return USED_MASK
+        return DONE_MASK
+
+    @cython.cfunc
+    @cython.inline
+    def _expand_queue(
+        self,
+        returning_kind: int64,
+        returning_slot: int64,
+        limit: int64,
+        capacity: int64,
+        max_rows: int64,
+        merges: bool,
+    ) -> bool:
+        """Expand queued rows until none is left, or a truncating search has seen enough.
+
+        Returns False if the step is unfinished, because the work has reached `limit` or a set has
+        more than `capacity` rows.
+        """
+        enough = max_rows if max_rows <= NARROW_BEAM_WIDTH else 2 * max_rows
+        max_explored = EXPANSIONS_PER_ROW * max_rows
+        while self._heap_size > 0:
+            if self.work >= limit:
+                return False
+            if not merges and (self._kept.count >= enough or self.explored >= max_explored):
+                self.is_lossy = True
+                break
+            if self._queue.count > capacity or self._kept.count > capacity:
+                return False
+            j = self._dequeue()
+            if self._queue.state(j) != TOMBSTONE:
+                self.explored += 1
+                coarsens: bool = merges and self.explored >= max_explored
+                self._expand(j, returning_kind, returning_slot, coarsens)
+        return True
 
     @cython.cfunc
     def _expand(
@@ -458,37 +517,43 @@ class FrontierKernel:
         A successor that has linearized the returning operation is kept, and any other is queued.
         With `coarsens`, each successor is relaxed first.
         """
-        queue, width, class_count = self._queue, self._width, len(self._kinds)
+        queue = self._queue
+        width = self._width
+        class_count = len(self._kinds)
         state: int64 = queue.state(j)
         self.work += 1 + ((self._active_count[0] + self._active_count[1]) >> 3)
-        updates = self._active_count[0] if self._can_update(state, j) else 0
-        for g in range(updates + self._active_count[1]):
-            is_blind: bool = g >= updates
-            group = self._active[1, g - updates] if is_blind else self._active[0, g]
-            c = group if group < class_count else group - class_count
-            after = self._target_states[c] if is_blind else self._next[state, c]
-            if after < 0:
+        update_count = self._active_count[0] if self._can_update(state, j) else 0
+        for g in range(update_count + self._active_count[1]):
+            is_blind: bool = g >= update_count
+            group = self._active[1, g - update_count] if is_blind else self._active[0, g]
+            class_id = group if group < class_count else group - class_count
+            next_state = self._target_states[class_id] if is_blind else self._next[state, class_id]
+            if next_state < 0:
                 continue
             slot: int64 = self._first_slot[group]
-            while slot >= 0 and (queue.has_bit(j, 0, slot) or queue.has_bit(j, 2, slot)):
+            while slot >= 0 and (
+                queue.has_bit(j, DONE_MASK, slot) or queue.has_bit(j, USED_MASK, slot)
+            ):
                 slot = self._next_slot[slot]
-            if slot < 0 or (is_blind and slot != returning_slot and not self._is_useful(after, j)):
+            if slot < 0 or (
+                is_blind and slot != returning_slot and not self._is_useful(next_state, j)
+            ):
                 continue
-            n = queue.count
+            staged = queue.count
             queue.stage(queue, j)
             for w in range(width):
-                queue.rows[n, width + w] |= self._masks[OBSERVER, after, w]
+                queue.rows[staged, width + w] |= self._masks[OBSERVER, next_state, w]
                 if is_blind:
-                    queue.rows[n, width + w] |= self._masks[BLIND, self._any_state, w]  # R3
-            queue.rows[n, 3 * width] = after
-            first = 2 * width if is_blind or self._must[self._slot_op[slot]] != MUST else 0
-            queue.rows[n, first + (slot >> 6)] |= bit_at(slot)
+                    queue.rows[staged, width + w] |= self._masks[BLIND, self._any_state, w]  # R3
+            queue.rows[staged, 3 * width] = next_state
+            mask_offset = 2 * width if is_blind or self._must[self._slot_op[slot]] != MUST else 0
+            queue.rows[staged, mask_offset + (slot >> 6)] |= bit_at(slot)
             if coarsens:
-                self._coarsen_row(n, returning_slot)
+                self._coarsen_row(staged, returning_slot)
             if slot == returning_slot or (
-                returning_kind == OBSERVER and queue.has_bit(n, 1, returning_slot)
+                returning_kind == OBSERVER and queue.has_bit(staged, GOOD_MASK, returning_slot)
             ):
-                self._kept.stage(queue, n)
+                self._kept.stage(queue, staged)
                 visited = self._kept.insert_staged()
             else:
                 visited = self._enqueue_staged()
@@ -500,13 +565,19 @@ class FrontierKernel:
 
         Returns its group, or -1 if it is an observer.
         """
-        c, slot = self._class_of[op], self._slot[op]
-        kind, word, bit = self._kinds[c], slot >> 6, bit_at(slot)
+        class_id = self._class_of[op]
+        slot = self._slot[op]
+        kind = self._kinds[class_id]
+        word = slot >> 6
+        bit = bit_at(slot)
         if self._must[op] != MAY:
             self._masks[kind, self._any_state, word] ^= bit
         for state in range(0 if kind == BLIND else self._any_state):
-            self._masks[kind, state, word] ^= bit * (self._next[state, c] >= 0)
-        return -1 if kind == OBSERVER else c + len(self._kinds) * (self._must[op] == CROSSING)
+            # Multiplying by a Boolean avoids an unpredictable branch.
+            self._masks[kind, state, word] ^= bit * (self._next[state, class_id] >= 0)
+        if kind == OBSERVER:
+            return -1
+        return class_id + len(self._kinds) if self._must[op] == CROSSING else class_id
 
     @cython.cfunc
     def _open_called_ops(self) -> None:
@@ -518,7 +589,8 @@ class FrontierKernel:
         for op in range(self._call_count, self._called[self.step]):
             self._open_op(op)
             if self._kinds[self._class_of[op]] == OBSERVER:
-                word, bit = self._slot[op] >> 6, bit_at(self._slot[op])
+                word = self._slot[op] >> 6
+                bit = bit_at(self._slot[op])
                 for j in range(front.count):
                     legal = self._masks[OBSERVER, front.state(j), word]
                     front.rows[j, self._width + word] |= legal & bit
@@ -530,7 +602,8 @@ class FrontierKernel:
         group = self._toggle_masks(op)
         if group < 0:
             return
-        slot, following = self._slot[op], self._first_slot[group]
+        slot = self._slot[op]
+        following = self._first_slot[group]
         self._slot_op[slot] = op
         if following < 0:
             row = 1 if self._kinds[self._class_of[op]] == BLIND else 0
@@ -539,7 +612,8 @@ class FrontierKernel:
             self._active_count[row] += 1
         previous = -1
         while following >= 0 and self._order[self._slot_op[following]] < self._order[op]:
-            previous, following = following, self._next_slot[following]
+            previous = following
+            following = self._next_slot[following]
         self._next_slot[slot] = following
         if previous < 0:
             self._first_slot[group] = slot
@@ -556,8 +630,10 @@ class FrontierKernel:
         if self._first_slot[group] < 0:
             row = 1 if self._kinds[self._class_of[op]] == BLIND else 0
             self._active_count[row] -= 1
-            last, index = self._active[row, self._active_count[row]], self._active_index[group]
-            self._active[row, index], self._active_index[last] = last, index
+            last = self._active[row, self._active_count[row]]
+            index = self._active_index[group]
+            self._active[row, index] = last
+            self._active_index[last] = index
 
     @cython.cfunc
     def _try_retire_in_all(self, mask: int64, slot: int64) -> bool:
@@ -568,7 +644,7 @@ class FrontierKernel:
         """
         front = self._front
         for j in range(front.count):
-            is_same: bool = front.has_bit(j, 1, slot) == front.has_bit(0, 1, slot)
+            is_same: bool = front.has_bit(j, GOOD_MASK, slot) == front.has_bit(0, GOOD_MASK, slot)
             if not (is_same and front.has_bit(j, mask, slot)):
                 return False
         for j in range(front.count):
@@ -588,7 +664,7 @@ class FrontierKernel:
         self._heap_size = self.explored = 0
         for j in range(front.count):
             is_linearized: bool = front.has_bit(j, mask, slot)
-            if is_linearized or front.has_bit(j, 1, slot):
+            if is_linearized or front.has_bit(j, GOOD_MASK, slot):
                 self._kept.stage(front, j)
                 self._kept.insert_staged()
             if not is_linearized:
@@ -601,21 +677,23 @@ class FrontierKernel:
         """Make the kept rows the new frontier, and reduce it to `max_rows` rows.
 
         The returned operation's slot is cleared in each row. That can only make rows redundant if
-        the operation was marked in `used` (`mask` 2), so only then are the rows compared again.
+        the operation was marked in `used`, so only then are the rows compared again.
         """
-        front, kept = self._front, self._kept
+        front = self._front
+        kept = self._kept
         if self.explored > self.peak:
-            self.peak, self.peak_step = self.explored, self.step
+            self.peak = self.explored
+            self.peak_step = self.step
         front.clear()
         for j in range(kept.count):
             if kept.state(j) != TOMBSTONE:
                 front.stage(kept, j)
                 front.clear_slot(front.count, slot)
-                if mask == 2:
+                if mask == USED_MASK:
                     front.insert_staged()
                 else:
                     front.count += 1
-        if mask == 2:
+        if mask == USED_MASK:
             front.drop_dominated()
         if front.count > max_rows:
             self.is_lossy = True
@@ -634,7 +712,9 @@ class FrontierKernel:
         Rows that satisfy more reads are expanded first. Ties go to the row that has used fewer
         writes, and then to the older row.
         """
-        j, width, priority = self._queue.count, self._width, PRIORITY_OFFSET
+        j = self._queue.count
+        width = self._width
+        priority = PRIORITY_OFFSET
         visited = self._queue.insert_staged()
         if visited < 0:
             return visited
@@ -642,7 +722,8 @@ class FrontierKernel:
             satisfied = self._queue.rows[j, width + w] & self._masks[OBSERVER, self._any_state, w]
             priority += popcount(self._queue.rows[j, 2 * width + w])
             priority -= popcount(satisfied) * OBSERVER_WEIGHT
-        entry, i = priority << 32 | j, self._heap_size
+        entry = priority << 32 | j
+        i = self._heap_size
         while i > 0 and self._heap[(i - 1) >> 1] > entry:
             self._heap[i] = self._heap[(i - 1) >> 1]
             i = (i - 1) >> 1
@@ -654,15 +735,18 @@ class FrontierKernel:
     def _dequeue(self) -> int64:
         """Pop the heap, and return the index of the next row to expand."""
         self._heap_size -= 1
-        top, last = self._heap[0], self._heap[self._heap_size]
-        i, child = 0, 1
+        top = self._heap[0]
+        last = self._heap[self._heap_size]
+        i = 0
+        child = 1
         while child < self._heap_size:
             if child + 1 < self._heap_size and self._heap[child + 1] < self._heap[child]:
                 child += 1
             if self._heap[child] >= last:
                 break
             self._heap[i] = self._heap[child]
-            i, child = child, 2 * child + 1
+            i = child
+            child = 2 * i + 1
         self._heap[i] = last
         return top & LOW_HALF
 
@@ -692,7 +776,8 @@ class FrontierKernel:
         Every open read and overwrite is marked as free to return, except for the operation that is
         now returning. Every overwrite and optional update also becomes available again.
         """
-        width, any_state = self._width, self._any_state
+        width = self._width
+        any_state = self._any_state
         for w in range(width):
             free: uint64 = self._masks[OBSERVER, any_state, w] | self._masks[BLIND, any_state, w]
             if w == returning_slot >> 6:
@@ -704,13 +789,15 @@ class FrontierKernel:
     @cython.cfunc
     def _save_checkpoint(self) -> None:
         """Save the frontier, unless it does not fit or this step already has a checkpoint."""
-        n, count = self.checkpoint_count, self._front.count
+        n = self.checkpoint_count
+        count = self._front.count
         if (
             n < len(self._saved_info)
             and count <= MAX_CHECKPOINT_ROWS
             and (n == 0 or self._saved_info[n - 1, 0] != self.step)
         ):
-            self._saved_info[n, 0], self._saved_info[n, 1] = self.step, count
+            self._saved_info[n, 0] = self.step
+            self._saved_info[n, 1] = count
             self._saved_info[n, 2] = self.is_lossy
             for j in range(count):
                 for w in range(3 * self._width + 1):

@@ -37,7 +37,8 @@ else:
     )
 
 # The states of the empty string, and of all indistinguishable strings.
-EMPTY_STATE, MERGED_STATE = 0, 1
+EMPTY_STATE = 0
+MERGED_STATE = 1
 EMPTY = cython.declare(int64, EMPTY_STATE)
 MERGED = cython.declare(int64, MERGED_STATE)
 
@@ -73,25 +74,32 @@ def build_register_table(
     kinds: Int32Array = memoryview(states.kinds)
     targets: Int32Array = memoryview(states.target_states)
     table: Int32Matrix = memoryview(states.next)
-    for c in range(len(kind)):
-        is_cas: bool = kind[c] == CAS and old[c] != new[c]
-        kinds[c] = BLIND if kind[c] == WRITE else UPDATE if is_cas else OBSERVER
-        targets[c] = new[c]
+    for class_id in range(len(kind)):
+        is_cas: bool = kind[class_id] == CAS and old[class_id] != new[class_id]
+        if kind[class_id] == WRITE:
+            kinds[class_id] = BLIND
+        else:
+            kinds[class_id] = UPDATE if is_cas else OBSERVER
+        targets[class_id] = new[class_id]
         for state in range(value_count):
-            if kind[c] == WRITE or kind[c] == NO_OP:
+            if kind[class_id] == WRITE or kind[class_id] == NO_OP:
                 is_legal: bool = True
-            elif kind[c] == FAILED_CAS:
-                is_legal = state != old[c]
+            elif kind[class_id] == FAILED_CAS:
+                is_legal = state != old[class_id]
             else:
-                is_legal = state == old[c] and kind[c] != IMPOSSIBLE_FAILURE
-            table[state, c] = ILLEGAL if not is_legal else state if new[c] < 0 else new[c]
+                is_legal = state == old[class_id] and kind[class_id] != IMPOSSIBLE_FAILURE
+            if is_legal:
+                table[state, class_id] = state if new[class_id] < 0 else new[class_id]
+            else:
+                table[state, class_id] = ILLEGAL
     return states
 
 
 @cython.cfunc
 def _allocate_states(state_count: int64, class_count: int64) -> Any:
     """Return uninitialized StateArrays."""
-    kinds, targets = np.empty(class_count, "i"), np.empty(class_count, "i")
+    kinds = np.empty(class_count, "i")
+    targets = np.empty(class_count, "i")
     return StateArrays(kinds, targets, np.empty((state_count, class_count), "i"))
 
 
@@ -102,7 +110,8 @@ def select_relevant_ops(ret: Int64Array, class_of: Int32Array, states: StateArra
     the transition table `states`.
     """
     class_count = len(states.kinds)
-    completed, indeterminate = new_column(class_count, "i"), new_column(class_count, "i")
+    completed = new_column(class_count, "i")
+    indeterminate = new_column(class_count, "i")
     has_completed: Int32Array = completed
     has_indeterminate: Int32Array = indeterminate
     for i in range(len(ret)):
@@ -146,6 +155,8 @@ def lay_out_steps(
     for op in range(size):
         if ret[kept[op]] != FOREVER:
             returning_at[ret[kept[op]]] = op
+
+    # An operation takes a free slot when it is called, and releases the slot when it returns.
     step = call_count = 0
     open_count: int64 = 0
     bits: int64 = 0
@@ -155,16 +166,23 @@ def lay_out_steps(
             continue
         while call_count < size and call[kept[call_count]] < rank:
             slot[call_count] = free[open_count] if open_count < bits else bits
-            open_count += ret[kept[call_count]] != FOREVER
+            if ret[kept[call_count]] != FOREVER:
+                open_count += 1
             bits = max(bits, open_count)
             call_count += 1
         open_count -= 1
-        returns[step], called[step], order[op], free[open_count] = op, call_count, step, slot[op]
+        returns[step] = op
+        called[step] = call_count
+        order[op] = step
+        free[open_count] = slot[op]
         step += 1
+
+    # Operations that never return cannot share slots.
     next_order = step
     for op in range(size):
         if ret[kept[op]] == FOREVER:
-            slot[op], order[op] = bits, next_order
+            slot[op] = bits
+            order[op] = next_order
             bits += 1
             next_order += 1
     return columns[0], columns[1], columns[2, :step], columns[3, :step], bits
@@ -211,7 +229,8 @@ class StringTableBuilder:
 
     def __init__(self, classes: op_classes.OpClassTable, max_states: int64) -> None:
         """Prepare a table of at most `max_states` states. All objects must be strings."""
-        self._rows, self._class_count = as_buffer(classes.rows), len(classes)
+        self._rows = as_buffer(classes.rows)
+        self._class_count = len(classes)
         self._chars = memoryview(classes.objects.packed_strings)
         self._offsets = as_buffer(classes.objects.string_offsets)
         self._get, self._put, self._append, self._cas, self._refused, self._delete = (
@@ -240,32 +259,33 @@ class StringTableBuilder:
     @cython.cfunc
     def _add_observed_strings(self) -> None:
         """Add a state for each string that an operation returned or compared with."""
-        for c in range(self._class_count):
-            f, arg, result = (
-                self._code(c, COL_F),
-                self._code(c, COL_ARG0),
-                self._code(c, COL_RESULT0),
-            )
-            if (f == self._get or f == self._refused) and self._code(c, COL_RESULT1) == ABSENT:
-                self._seen[c] = self._intern_value(result)
+        for class_id in range(self._class_count):
+            f = self._code(class_id, COL_F)
+            arg = self._code(class_id, COL_ARG0)
+            result = self._code(class_id, COL_RESULT0)
+            if (f == self._get or f == self._refused) and self._code(
+                class_id, COL_RESULT1
+            ) == ABSENT:
+                self._seen[class_id] = self._intern_value(result)
             # Null means the empty string, except as the argument of a failed compare-and-set.
             if f == self._cas or (f == self._refused and arg != NULL_CODE):
-                self._expected[c] = self._intern_value(arg)
+                self._expected[class_id] = self._intern_value(arg)
 
     @cython.cfunc
     def _add_prefixes(self) -> None:
         """Add the strings from which appends lead to known states, with those transitions."""
         appends: Int32Array = new_column(self._class_count, "i")
         append_count = 0
-        for c in range(self._class_count):
-            if self._code(c, COL_F) == self._append:
-                appends[append_count] = c
+        for class_id in range(self._class_count):
+            if self._code(class_id, COL_F) == self._append:
+                appends[append_count] = class_id
                 append_count += 1
         state = 0
         while state < self._state_count < len(self._table):
             for i in range(append_count):
                 begin, size = self._string_span(self._code(appends[i], COL_ARG0))
-                start, rest = self._begin[state], self._size[state] - size
+                start = self._begin[state]
+                rest = self._size[state] - size
                 if rest >= 0 and self._bytes_equal(start + rest, begin, size):
                     prefix = self._intern_string(start, rest)
                     self._table[prefix, appends[i]] = state
@@ -276,29 +296,36 @@ class StringTableBuilder:
         """Classify each operation, and fill in the transitions of all but the appends."""
         kinds: Int32Array = memoryview(self._states.kinds)
         targets: Int32Array = memoryview(self._states.target_states)
-        for c in range(self._class_count):
-            f, a, b = self._code(c, COL_F), self._code(c, COL_ARG0), self._code(c, COL_ARG1)
-            kinds[c], targets[c] = OBSERVER, ILLEGAL
+        for class_id in range(self._class_count):
+            f = self._code(class_id, COL_F)
+            arg0 = self._code(class_id, COL_ARG0)
+            arg1 = self._code(class_id, COL_ARG1)
+            kinds[class_id] = OBSERVER
+            targets[class_id] = ILLEGAL
             if f == self._append:
-                kinds[c] = UPDATE if self._string_span(a)[1] else OBSERVER
+                kinds[class_id] = UPDATE if self._string_span(arg0)[1] else OBSERVER
             elif f == self._put or f == self._delete or f == self._cas:
-                kinds[c] = BLIND if f != self._cas else OBSERVER if a == b else UPDATE
-                written = a if f == self._put else b if f == self._cas else NULL_CODE
-                targets[c] = self._state_after_writing(written)
+                if f == self._cas:
+                    kinds[class_id] = OBSERVER if arg0 == arg1 else UPDATE
+                    written = arg1
+                else:
+                    kinds[class_id] = BLIND
+                    written = arg0 if f == self._put else NULL_CODE
+                targets[class_id] = self._state_after_writing(written)
                 for state in range(self._state_count):
-                    is_legal: bool = kinds[c] == BLIND or state == self._expected[c]
-                    self._table[state, c] = targets[c] if is_legal else ILLEGAL
+                    is_legal: bool = kinds[class_id] == BLIND or state == self._expected[class_id]
+                    self._table[state, class_id] = targets[class_id] if is_legal else ILLEGAL
             else:
-                has_result: bool = self._code(c, COL_RESULT0) != ABSENT
+                has_result: bool = self._code(class_id, COL_RESULT0) != ABSENT
                 for state in range(self._state_count):
-                    is_seen: bool = not has_result or state == self._seen[c]
-                    is_legal = is_seen and state != self._expected[c]
-                    self._table[state, c] = state if is_legal else ILLEGAL
+                    is_seen: bool = not has_result or state == self._seen[class_id]
+                    is_legal = is_seen and state != self._expected[class_id]
+                    self._table[state, class_id] = state if is_legal else ILLEGAL
 
     @cython.cfunc
     @cython.inline
-    def _code(self, c: int64, column: int64) -> int64:
-        return self._rows[CLASS_ROW_WIDTH * c + column]
+    def _code(self, class_id: int64, column: int64) -> int64:
+        return self._rows[CLASS_ROW_WIDTH * class_id + column]
 
     @cython.cfunc
     @cython.inline
@@ -329,9 +356,10 @@ class StringTableBuilder:
         state = self._state_count
         if state == len(self._table):
             return MERGED  # `build` discards a full table.
-        self._begin[state], self._size[state] = begin, size
-        for c in range(self._class_count):
-            self._table[state, c] = MERGED
+        self._begin[state] = begin
+        self._size[state] = size
+        for class_id in range(self._class_count):
+            self._table[state, class_id] = MERGED
         self._state_count += 1
         return state
 
