@@ -197,7 +197,8 @@ class RevisionGapFiller:
                 and not self._responses.find_missing_lease(self._get_request(op_id), revision)
                 and self._matches_observations(revision, op_id)
             ):
-                self.creators[revision], self.assigned[op_id] = op_id, revision
+                self.creators[revision] = op_id
+                self.assigned[op_id] = revision
                 return True
         return False
 

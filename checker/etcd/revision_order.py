@@ -33,7 +33,9 @@ from weaklink.harness.history.formats.etcd_report import (
     TxnResponse,
 )
 
-MINUS_INFINITY, INFINITY = -(1 << 63), (1 << 63) - 1  # Sentinel timestamps.
+# Sentinel timestamps.
+MINUS_INFINITY = -(1 << 63)
+INFINITY = (1 << 63) - 1
 
 
 class RevisionTimeline:
@@ -48,7 +50,9 @@ class RevisionTimeline:
         self._report = report
         # This many requests cannot reach this revision. Higher revisions are clamped to it.
         self.revision_limit = count + 2
-        self.call_time, self.return_time = array("q"), array("q")  # By operation.
+        # By operation.
+        self.call_time = array("q")
+        self.return_time = array("q")
         self.slot = array("q")  # By operation; 0 if it has no slot.
         self.writer_of: dict[int, int] = {}  # The answered transaction that created a revision.
         # By revision: the operations that returned it, and may or may not have created it.
@@ -222,7 +226,8 @@ class RevisionTimeline:
         self.slot.append(0)
         if request is None:
             return
-        self.response_count += not is_indeterminate
+        if not is_indeterminate:
+            self.response_count += 1
         if rejection:
             if isinstance(request, (RangeRequest, CompactRequest)):
                 self._add_rejected(op_id, request, rejection)
@@ -277,7 +282,8 @@ class RevisionTimeline:
             if not (output.txn and _txn_has_written(request, output.txn)):
                 self.readers[revision].append(op_id)
                 return
-            self.slot[op_id] -= revision < self.revision_limit
+            if revision < self.revision_limit:
+                self.slot[op_id] -= 1
             if revision == 1:
                 self._add_discrepancy(1, "a write did not increase the store's revision", op_id)
             elif (other := self.writer_of.setdefault(revision, op_id)) != op_id:

@@ -144,7 +144,8 @@ class EtcdWatchChecker:
                 progress = response.revision
             if last > newest[0] or progress > newest[0]:
                 newest = (last if last > progress else progress), (watch_id, response_no)
-        self.newest, key_range = newest, WatchRequest(request.key, with_prefix=request.with_prefix)
+        self.newest = newest
+        key_range = WatchRequest(request.key, with_prefix=request.with_prefix)
         for (revision, response_no), events in gap_events.items():
             observation = key_range, frozenset(map(_event_effect, events))
             self.observations[revision].setdefault(observation, (watch_id, response_no))

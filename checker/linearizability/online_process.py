@@ -28,10 +28,8 @@ class OnlineCheckerProcess:
         self._process = spawn_module("weaklink.checker.linearizability.online_process")
         assert self._process.stdin is not None and self._process.stdout is not None
         self.pid = self._process.pid
-        self._stdin_fd, self._stdout_fd = (
-            self._process.stdin.fileno(),
-            self._process.stdout.fileno(),
-        )
+        self._stdin_fd = self._process.stdin.fileno()
+        self._stdout_fd = self._process.stdout.fileno()
         os.set_blocking(self._stdin_fd, False)
         os.set_blocking(self._stdout_fd, False)
         self._unsent = bytearray(pickle.dumps(checker))

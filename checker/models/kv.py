@@ -268,7 +268,8 @@ class MultiKeyModel(Model):
                 if states is state.states:
                     states = dict(states)
                     state_keys = dict(state.state_keys)
-                states[key], state_keys[key] = new_state, value_key(new_state)
+                states[key] = new_state
+                state_keys[key] = value_key(new_state)
                 if state_keys[key] == value_key(initial):
                     del states[key], state_keys[key]
         return state if states is state.states else MultiKeyState(states, state_keys)

@@ -48,7 +48,10 @@ from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
 
 T = TypeVar("T")
 
-SINGLE_LEADER, LOGS, ASSERTIONS = "single-leader", "logs", "assertions"  # Checker names.
+# Checker names.
+SINGLE_LEADER = "single-leader"
+LOGS = "logs"
+ASSERTIONS = "assertions"
 NO_DATA_REASONS = {  # Why each checker can have nothing to check.
     SINGLE_LEADER: "no node reported being the leader of a term",
     LOGS: "no log patterns are forbidden: list them with `logs: {forbid: [...]}`",

@@ -346,10 +346,8 @@ class DependencyGraph:
         ):
             before_changed = self.before_changed
             after_changed = self.after_changed
-            self.before_changed, self.after_changed = (
-                np.zeros_like(before_changed),
-                np.zeros_like(after_changed),
-            )
+            self.before_changed = np.zeros_like(before_changed)
+            self.after_changed = np.zeros_like(after_changed)
             old_count = self.edge_count
             for rule in self.semantics.rules:
                 if not self.apply_rule(
@@ -490,7 +488,8 @@ def _session_chains(
         is_free = by_time and free and free[0][0] < reads_from.call[run[0]]
         _, chain_id, length = heappop(free) if is_free else (0, len(free), 0)
         heappush(free, (int(ended_by[run[-1]]), chain_id, length + len(run)))
-        chain[run], position[run] = chain_id, length + np.arange(len(run))
+        chain[run] = chain_id
+        position[run] = length + np.arange(len(run))
     return chain, position, max(len(free), 1)
 
 

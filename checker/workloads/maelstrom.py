@@ -163,7 +163,9 @@ class FinalSumChecker(IndependentChecker):
         adds = filter_calls(calls, "add")
         acked_sum = sum(parse_amount(call.invoke) for call in adds if call.is_ok)
         indeterminate = [parse_amount(call.invoke) for call in adds if call.is_indeterminate]
-        lowest, sum_bits = acked_sum, 1  # Bit i is set if `lowest + i` is a possible sum.
+        # Bit i is set if `lowest + i` is a possible sum.
+        lowest = acked_sum
+        sum_bits = 1
         for delta in indeterminate:
             sum_bits |= sum_bits << abs(delta)
             lowest += min(delta, 0)

@@ -239,7 +239,8 @@ class UnorderedQueueChecker(IndependentChecker):
         by_value = group_by(enqueues, lambda enqueue: value_key(enqueue.invoke.value))
         consumed: dict[Hashable, list[Call]] = {}
         for value, dequeue in _dequeued_values(calls):
-            sources, earlier = by_value.get(value, []), consumed.setdefault(value, [])
+            sources = by_value.get(value, [])
+            earlier = consumed.setdefault(value, [])
             if len(earlier) == len(sources) or sources[len(earlier)].invoke.time > dequeue.end_time:
                 violation = _explain_impossible_dequeue(value, dequeue, calls, earlier)
                 return KeyResult({"error": f"can't dequeue {value}"}, violation)

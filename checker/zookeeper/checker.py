@@ -291,10 +291,8 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
     """Yield a violation for each pair of writes with the same zxid. `writes` is in zxid order."""
     for pair in pairwise(writes):
         if pair[0].position == pair[1].position:
-            (a, b), shared = (
-                sorted(pair, key=lambda req: req.return_time),
-                format_zxid(pair[0].position),
-            )
+            a, b = sorted(pair, key=lambda req: req.return_time)
+            shared = format_zxid(pair[0].position)
             message = (
                 f"{format_request_origin(a)} and {format_request_origin(b)} were both given zxid "
                 f"{shared}, but each write must have a unique zxid"

@@ -426,7 +426,8 @@ class UncertainPaths:
         self._in_gap = gap == index
         if gap <= self._last_gap:
             return
-        self._last_gap, self.all_uncertain = gap, self._has_foreign_ops
+        self._last_gap = gap
+        self.all_uncertain = self._has_foreign_ops
         # In a new gap, any of these writes may take effect again.
         first = self._possible_count if was_in_gap else 0
         self._possible_count = bisect_left(self._unplaced, gap, key=itemgetter(0))

@@ -158,7 +158,8 @@ def _diff_result(f: str, value: Any, result: Any, expected: Any) -> Iterator[Rep
     if f == "setData":
         yield from _diff_stat(value[0], result, expected)
     elif f == "create":
-        (path, stat), created = expected, created_path(result)
+        path, stat = expected
+        created = created_path(result)
         if not (isinstance(result, dict) or (is_list(result, 2) and created is not None)):
             yield ReplyDifference(
                 f"was answered {formatting.format_value(result)}", [path], kind=MALFORMED

@@ -139,10 +139,8 @@ def _parse_rounds(history: History) -> list[BarrierRound]:
             if op.f == "compute":
                 member.compute = call
             else:
-                member.leave, member.delete_zxid = (
-                    call,
-                    result_int_field(call, "deleted") if call.is_ok else None,
-                )
+                member.leave = call
+                member.delete_zxid = result_int_field(call, "deleted") if call.is_ok else None
     return sorted(rounds.values(), key=lambda round_: (repr(round_.key), round_.number))
 
 

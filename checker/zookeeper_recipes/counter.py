@@ -133,7 +133,8 @@ def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
     """
     for pair in pairwise(increments):
         if _is_duplicate(*pair):
-            (a, b), value = sorted(pair, key=call_zxid), _counter_value(pair[0])
+            a, b = sorted(pair, key=call_zxid)
+            value = _counter_value(pair[0])
             message = (
                 f"{format_process(a)} and {format_process(b)} both incremented counter "
                 f"{a.invoke.key} to {value}, {format_at_zxid(a)} and {format_at_zxid(b)}: the "

@@ -258,7 +258,8 @@ def _count_overlaps(tenures: TenureSequence) -> int:
     count = 0
     latest_end = -1
     for tenure in tenures:
-        count += tenure.acquire.end_time < latest_end
+        if tenure.acquire.end_time < latest_end:
+            count += 1
         end = tenure.release.invoke.time if tenure.release else tenure.end_time
         latest_end = max(latest_end, FOREVER if end is None else end)
     return count

@@ -301,7 +301,8 @@ def _pair_columns(
     goes_back = (processes[1:] == processes[:-1]) & (np.diff(time[lines]) < 0)
     if goes_back.any() or (f[completions] != f[invocations]).any():
         return None
-    partner[invocations], partner[completions] = completions, invocations
+    partner[invocations] = completions
+    partner[completions] = invocations
     _pair_nemesis_ops(partner, non_client_ops)
     return partner
 
@@ -314,4 +315,5 @@ def _pair_nemesis_ops(partner: Any, non_client_ops: Mapping[int, Op]) -> None:
     pairing = NemesisPairing()
     for i, op in non_client_ops.items():
         if op.process == NEMESIS and (j := pairing.record(op, i)) is not None:
-            partner[i], partner[j] = j, i
+            partner[i] = j
+            partner[j] = i

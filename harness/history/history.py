@@ -193,7 +193,8 @@ class History:
         history.node_states = node_states or {}
         history.is_timed = columns.is_timed
         history.line_numbers = line_numbers
-        history.is_time_ordered, history.encoded = columns.is_time_ordered(), columns.to_encoded()
+        history.is_time_ordered = columns.is_time_ordered()
+        history.encoded = columns.to_encoded()
         return history
 
     def line_number(self, index: int) -> int:
@@ -336,7 +337,8 @@ def _pair_ops(
         process = op.process
         if isinstance(process, str):
             if process == NEMESIS and (start := nemesis_ops.record(op, i)) is not None:
-                partner[i], partner[start] = start, i
+                partner[i] = start
+                partner[start] = i
             continue
         type_ = op.type
         j = pop_pending(process, -1)

@@ -20,7 +20,9 @@ NODE_REPORT_FS = ("role", "state")  # The `f` of events in which nodes report on
 NEMESIS = "nemesis"
 WATCH = "watch"
 PROPERTY_F = "property"  # The `f` of events that record the result of a property's query.
-LOGGED_F, ASSERTION_F = "logged", "assertion"  # The `f` of events read from nodes' files.
+# The `f` of events read from nodes' files.
+LOGGED_F = "logged"
+ASSERTION_F = "assertion"
 DECLARATIONS_F = "declarations"  # The `f` of the event that lists Python operations and properties.
 STUB_CALL_F = "stub-call"  # The `f` of events that record a request to a stub service.
 TRACE_F = "trace"  # The `f` of a smoke run's events whose value is a line of the trace.

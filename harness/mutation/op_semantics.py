@@ -25,7 +25,10 @@ NON_WRITE_OPS = frozenset(
 NON_REPEATABLE_OPS = frozenset(
     {"cas", "acquire", "lead", "insert", "configure", "delete", "setData"}
 )
-READ, WRITE, APPEND = "r", "w", "append"  # Micro-operations of a transaction.
+# Micro-operations of a transaction.
+READ = "r"
+WRITE = "w"
+APPEND = "append"
 
 QueryKey = Hashable
 _UNREACHED_OFFSET = 1_000_000  # No counter advances this far during a run.

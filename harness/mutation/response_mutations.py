@@ -39,11 +39,9 @@ class WriteMutation(Mutation):
         The keys that `op` overwrites are tracked from now on, to learn whether a client reads them.
         `description` tells the user what was done to the write.
         """
-        self.effect, self._unobserved_keys, self._newer_values = (
-            description,
-            self.get_overwritten_keys(op),
-            set(),
-        )
+        self.effect = description
+        self._unobserved_keys = self.get_overwritten_keys(op)
+        self._newer_values = set()
 
     def get_overwritten_keys(self, op: Op) -> frozenset[Any]:
         """Return the keys whose values `op` replaces.
@@ -65,7 +63,8 @@ class WriteMutation(Mutation):
             self._newer_values |= op_semantics.get_register_values(op)
         completion = yield op
         if op.f == "read" and isinstance(completion.value, (list, tuple)):
-            self._has_lists, self._unobserved_keys = True, frozenset()
+            self._has_lists = True
+            self._unobserved_keys = frozenset()
         keys = self._unobserved_keys & unobserved_before & op_semantics.get_accessed_keys(op)
         if keys and completion.type != INFO:
             is_overwritten = completion.type == OK and not self._newer_values.isdisjoint(

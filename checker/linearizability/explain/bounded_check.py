@@ -45,7 +45,8 @@ class BoundedChecker:
             *to_checkable_history(abstract_model(model, candidate.ops), candidate), SLICES_PER_CHECK
         )
         self.remaining_work -= slices_used * CONFIGS_PER_SLICE
-        self._undecided_count += verdict is None
+        if verdict is None:
+            self._undecided_count += 1
         return None if verdict is None else not verdict.valid
 
 

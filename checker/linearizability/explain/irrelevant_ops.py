@@ -162,9 +162,11 @@ class _OptionalOpPruner:
                 if blind_count + count_by_class[class_id] >= max_uses:
                     surplus_ids.add(op.op_id)
                 elif _op_kind(model, op) == BLIND:
-                    blind_count += not op.is_certain
+                    if not op.is_certain:
+                        blind_count += 1
                 else:
-                    count_by_class[class_id] += not op.is_certain
+                    if not op.is_certain:
+                        count_by_class[class_id] += 1
         return [op for op in ops if op.op_id not in surplus_ids]
 
     def _group_by_resulting_state(self, ops: list[Operation]) -> list[tuple[Any, list[Operation]]]:

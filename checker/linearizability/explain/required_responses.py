@@ -213,10 +213,8 @@ class ResponseMinimizer:
         Returns False if the check is undecided.
         """
         try:
-            ops, start_states = (
-                _rerank(list(self._ops_with_responses(model, kept_ids))),
-                [model.initial()],
-            )
+            ops = _rerank(list(self._ops_with_responses(model, kept_ids)))
+            start_states = [model.initial()]
             self._checker.remaining_work -= max(len(ops), len(self._indeterminate_by_class))
             ops = drop_irrelevant_ops(model, ops, start_states, max_steps=MAX_PRUNING_STEPS)
             return bool(self._checker.is_nonlinearizable(model, Counterexample(ops, start_states)))

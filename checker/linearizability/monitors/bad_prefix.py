@@ -49,8 +49,13 @@ def find_shortest_bad_prefix(
     Returns:
         The rank, None if the whole history is linearizable, or UNDECIDED.
     """
-    low, middle, high = 0, 0, len(ends) - 1
-    probe, step, hint = WHOLE_HISTORY, 0, range(0)  # A step of 0 means bisect.
+    low = 0
+    middle = 0
+    high = len(ends) - 1
+    # A step of 0 means bisect.
+    probe = WHOLE_HISTORY
+    step = 0
+    hint = range(0)
     while True:
         outcome = check_prefix(probe)
         outcome = (yield from outcome) if isinstance(outcome, Generator) else outcome
@@ -58,9 +63,11 @@ def find_shortest_bad_prefix(
         if end == UNDECIDED or (end is None and probe == WHOLE_HISTORY):
             return end
         if end is None:
-            low, step = middle + 1, int(step > 1)
+            low = middle + 1
+            step = int(step > 1)
         else:
-            high, step = min(high, bisect_left(ends, end)), 2 * step or int(end < probe)
+            high = min(high, bisect_left(ends, end))
+            step = 2 * step or int(end < probe)
         if low == high:
             return ends[high]
         yield

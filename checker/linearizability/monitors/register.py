@@ -199,7 +199,8 @@ class _RegisterPrefix:
         )
         self._rets = [ret if ret <= last else FOREVER for ret in rets]
         self._blocks = BlockTable(*map(as_list, blocks))
-        self._values, self._writer = values, self._blocks.writer
+        self._values = values
+        self._writer = self._blocks.writer
 
     def find_conflict(self) -> RegisterConflict | None:
         """Return operations in this history prefix that contradict each other, or None.

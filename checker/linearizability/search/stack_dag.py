@@ -22,7 +22,9 @@ from weaklink.checker.linearizability.search.common import (
 from weaklink.checker.models.base import UNKNOWN
 from weaklink.harness.history.values import value_key
 
-NO_STACKS, EMPTY_STACK = 0, 1  # IDs of the empty set, and of the set of only the empty stack
+# IDs of the empty set, and of the set of only the empty stack.
+NO_STACKS = 0
+EMPTY_STACK = 1
 
 
 class StackSetDag:

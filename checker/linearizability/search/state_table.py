@@ -14,7 +14,9 @@ from weaklink.harness.history.values import value_key
 
 ILLEGAL = -1
 MAX_TABLE_ENTRIES = 50_000  # limit for a fully expanded table, which compiled searches need
-_MAX_INFERENCE_STATES, _MAX_INFERENCE_ENTRIES = 500, 20_000  # limits for inferring kinds
+# Limits for inferring kinds.
+_MAX_INFERENCE_STATES = 500
+_MAX_INFERENCE_ENTRIES = 20_000
 
 
 class StateArrays(NamedTuple):

@@ -224,7 +224,8 @@ def _parse_number(atom: str) -> Any:
         if atom.startswith("0x"):  # Clojure prints the identity of an object in this way.
             return int(atom, 16)
         if atom.endswith("M"):
-            exact, rounded = Decimal(atom[:-1]), _BigDecimal(atom[:-1])
+            exact = Decimal(atom[:-1])
+            rounded = _BigDecimal(atom[:-1])
             if Decimal(repr(rounded)) == exact:
                 return rounded
             return {TAG_KEY: f"{exact.normalize(Context(prec=len(atom)))}M"}

@@ -100,7 +100,8 @@ def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
         try:
             document, end = decode(text, start)
         except (ValueError, RecursionError) as error:
-            line, reason = getattr(error, "lineno", line), getattr(error, "msg", error)
+            line = getattr(error, "lineno", line)
+            reason = getattr(error, "msg", error)
             raise HistoryError(
                 f"{source}:{line}: invalid or truncated JSON: {reason}", path=source, line=line
             ) from None

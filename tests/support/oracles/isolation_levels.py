@@ -423,7 +423,10 @@ def generate_interleaved_txns(seed: int, *, write_locks: bool) -> list[OracleTra
     undo: dict[int, dict[str, int | None]] = {t: {} for t in micro_ops}
     now = 0
     while undo:
-        now, t, f, key = now + 2, rng.choice(list(undo)), rng.choice("rw"), rng.choice(list(values))
+        now = now + 2
+        t = rng.choice(list(undo))
+        f = rng.choice("rw")
+        key = rng.choice(list(values))
         calls.setdefault(t, now)
         if len(micro_ops[t]) == 5 or (micro_ops[t] and rng.random() < 0.1):
             old_values = undo.pop(t)

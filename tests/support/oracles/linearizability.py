@@ -248,7 +248,8 @@ class SmallHistoryGenerator:
             return f, None if f == "get" else rng.choice("abc"[: self.value_count] + "a")
         if self.model_name in GROWING_MODEL_OPS:
             f = rng.choice(("read", GROWING_MODEL_OPS[self.model_name]))
-            self.last_value += f == "append"
+            if f == "append":
+                self.last_value += 1
             is_duplicate = self.model_name == "append-list" and rng.random() < 0.02
             appended = (
                 self.last_value

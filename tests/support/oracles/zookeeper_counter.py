@@ -36,7 +36,8 @@ def _is_legal_order(order: Sequence[Call]) -> bool:
 def _check_results(order: Sequence[Call]) -> Iterator[bool]:
     value = 0
     for call in order:
-        value += call.invoke.f == "increment"
+        if call.invoke.f == "increment":
+            value += 1
         result = call.completion.value if call.completion else None
         yield result is None or result == value
 

@@ -81,7 +81,8 @@ def _describe_violation(history: History, violation: Contradiction, last_op: Ope
     missing = violation.value
     if op.f != "read" and get_version(op.result) is not None:
         result_suffix = f" with {formatting.format_value(op.result)}"
-        missing -= get_version(op.result) == missing  # The operation created this version itself.
+        if get_version(op.result) == missing:
+            missing -= 1  # The operation created this version itself.
     phrase = describe_op(history, op).full_text
     return (
         f"{phrase}{result_suffix}, though no operation can have created version {missing} by then"

@@ -30,7 +30,10 @@ from weaklink.checker.models.base import Model, OpClass
 from weaklink.checker.models.kv import KvAppendModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
-MUST, MAY, CROSSING = 0, 1, 2  # whether an operation took effect; see SearchTables.must
+# Whether an operation took effect; see SearchTables.must.
+MUST = 0
+MAY = 1
+CROSSING = 2
 
 
 class SearchTables(NamedTuple):
@@ -86,7 +89,8 @@ class TabulatedSteps:
             *states,
             bits,
         )
-        self.ops, self.step_count = ops, len(self.tables.returns)
+        self.ops = ops
+        self.step_count = len(self.tables.returns)
 
     def return_rank(self, k: int) -> int:
         """Return the position of the key's `k`-th return among all its calls and returns."""

@@ -25,7 +25,8 @@ def test_checker_agrees_with_brute_force(kind: str, seeds: Seeds) -> None:
         bound = rng.choice((None, 0, 1, 2, 4))
         versions = rng.choice((None, 0, 1, 2))
         expected = is_within_staleness_bounds(history, bound, versions)
-        invalid_count += not expected
+        if not expected:
+            invalid_count += 1
         result = BoundedStalenessChecker(bound=bound, versions=versions).check(
             history, UnlimitedBudget()
         )

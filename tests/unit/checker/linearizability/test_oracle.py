@@ -62,7 +62,8 @@ def test_every_algorithm_agrees_with_brute_force(name: str, seeds: Seeds) -> Non
         assert agreement.disagreement is None, format_disagreement(
             model, history, agreement.disagreement
         )
-        invalid_count += not agreement.valid
+        if not agreement.valid:
+            invalid_count += 1
         algorithms |= set(agreement.verdicts)
     assert 0.1 < invalid_count / seeds.case_count < 0.8
     assert algorithms > {"frontier", "depth-first", "frontier-native, by steps"}

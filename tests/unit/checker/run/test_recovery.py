@@ -14,7 +14,10 @@ from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 
 NODES = ("n1", "n2", "n3")
-KILL_MS, RESTART_MS, END_MS = 3000, 4000, 15_000  # n2 is killed, n2 restarts, the run ends.
+# Node n2 is killed, n2 restarts, the run ends.
+KILL_MS = 3000
+RESTART_MS = 4000
+END_MS = 15_000
 CAUSE_SUFFIX = "though the last fault ended at 4 s"
 Responder = Callable[[int, str, str], Any]  # Maps (time, node, f) to an error, or None for ok.
 

@@ -39,7 +39,8 @@ def run_with_kills(seed: int, *, is_damaged: bool, depth: SampleDepth) -> Histor
             done = replace(op, value={"state": "installed" if is_down else "healed"})
         else:
             op = invoke(rng.choice(("show", "order")), {}, process=0, time=now)
-            reads += op.f == "show"
+            if op.f == "show":
+                reads += 1
             is_hit = is_damaged and now >= damaged_at and op.f == "show" and reads % 10 == 0
             done = fail(op, "error", served=False) if is_down or is_hit else ok(op, {})
         for event in (op, done):

@@ -276,7 +276,8 @@ def test_weak_database_shows_its_expected_anomaly(
     for seed in seeds(4):
         result = check_history(transactional_database.generate_history(store_class, seed, 80))
         names = result.data["names"].keys()
-        detections += expected in names
+        if expected in names:
+            detections += 1
         if satisfied_level is not None:
             assert result.data["models"][satisfied_level] == Verdict.VALID, result.message
         if allowed is not None:

@@ -343,7 +343,8 @@ def test_sequential_and_adya_agree_with_jepsen(seeds: Seeds) -> None:
         for _ in range(4):
             key = rng.randrange(5)
             type_ = rng.choice(("ok", "ok", "fail"))
-            oks[key] += type_ == "ok"
+            if type_ == "ok":
+                oks[key] += 1
             for kind in ("invoke", type_):
                 ops.append(Op(len(ops), len(ops), 0, kind, "insert", [key, [None, 1]]))
         verdict, data = run_checker(WriteSkewChecker(), History(ops))

@@ -133,10 +133,10 @@ def test_session_guarantees_agree_with_brute_force(seeds: Seeds) -> None:
         }, accesses
         assert (result.verdict == "valid") == expected["all"], accesses
         violations.update(name for name in (*SESSION_GUARANTEES, "all") if not expected[name])
-        violations["none broken"] += all(expected.values())
-        violations["only together"] += not expected["all"] and all(
-            expected[n] for n in SESSION_GUARANTEES
-        )
+        if all(expected.values()):
+            violations["none broken"] += 1
+        if not expected["all"] and all(expected[n] for n in SESSION_GUARANTEES):
+            violations["only together"] += 1
     assert len(violations) == 6 and min(violations.values()) > seeds.case_count / 100, violations
 
 
@@ -360,7 +360,8 @@ def test_search_confirms_realtime_only_violation_is_sequential(bug: str, seeds: 
                 ZooKeeperHistoryIndex(history), UNLIMITED, 100_000, real_time=False
             ).verdict
             assert verdict != "invalid"
-            confirmed += verdict == "valid"
+            if verdict == "valid":
+                confirmed += 1
     assert confirmed > seeds.case_count / 12
 
 

@@ -137,7 +137,8 @@ def random_valid_ops(rng: Random) -> list[Any]:
     zxid = 1
     now = 0
     for number in range(1, rng.randrange(3, 8)):
-        start_zxid, zxid = zxid + 1, zxid + rng.randrange(3, 6)
+        start_zxid = zxid + 1
+        zxid = zxid + rng.randrange(3, 6)
         start = now
         end = now + rng.randrange(5, 15)
         outcome = rng.choice(("ok", "ok", "ok", "ok", "info", "fail"))
@@ -149,7 +150,8 @@ def random_valid_ops(rng: Random) -> list[Any]:
             changes.append((start_zxid, zxid, number))
         now = end + rng.randrange(1, 10)
     for process in range(1, 4):
-        seen_zxid, time = 0, rng.randrange(20)
+        seen_zxid = 0
+        time = rng.randrange(20)
         for _ in range(rng.randrange(1, 5)):
             seen_zxid += rng.randrange(4)
             complete = [number for _, ready_zxid, number in changes if ready_zxid <= seen_zxid]
@@ -169,7 +171,8 @@ def test_correct_histories_have_no_false_positives(seeds: Seeds) -> None:
     for seed in seeds(500):
         parts = random_valid_ops(Random(seed))
         result = check_config(*parts)
-        valid += result.verdict == "valid"
+        if result.verdict == "valid":
+            valid += 1
         assert result.verdict != "invalid", (result.message, parts)
     assert valid > seeds.case_count / 3
 

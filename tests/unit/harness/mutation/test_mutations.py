@@ -106,7 +106,8 @@ class InMemoryStore:
     def acquire(self, op: Op) -> Op:
         if self.holders.get(op.key) not in (None, op.process):
             return fail(op, "busy")
-        self.holders[op.key], self.token = op.process, self.token + 1
+        self.holders[op.key] = op.process
+        self.token = self.token + 1
         return ok(op, self.token)
 
     def release(self, op: Op) -> Op:

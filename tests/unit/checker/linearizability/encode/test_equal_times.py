@@ -64,6 +64,7 @@ def test_coarse_clock_causes_no_false_positive(seeds: Seeds) -> None:
             continue
         tick = rng.choice((2, 4, 8))
         coarse = History([replace(op, time=op.time // tick) for op in fine.ops])
-        coarser += len({op.time for op in coarse.ops}) < len({op.time for op in fine.ops})
+        if len({op.time for op in coarse.ops}) < len({op.time for op in fine.ops}):
+            coarser += 1
         assert check(coarse, CasRegisterModel(), explain=False).verdict == "valid", coarse.ops
     assert coarser > seeds.case_count / 6

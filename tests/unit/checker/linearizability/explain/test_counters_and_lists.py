@@ -122,7 +122,8 @@ def test_counter_that_echoes_amounts_causes_no_false_positive(seeds: Seeds) -> N
             total += amount * (outcome != "lost" or rng.random() < 0.5)
         verdict = check(build_history(*rows), "counter").verdict
         assert verdict != Verdict.INVALID, rows
-        valid += verdict == Verdict.VALID
+        if verdict == Verdict.VALID:
+            valid += 1
     assert valid > seeds.case_count / 2
 
 

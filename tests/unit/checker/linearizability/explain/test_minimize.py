@@ -56,7 +56,8 @@ def test_counterexample_verifier_agrees_with_brute_force(name: str, seeds: Seeds
     for _, model, ops in random_cases(name, seeds(60)):
         legal = are_ops_linearizable(model, ops)
         assert verify.is_nonlinearizable(model, ops) is not legal, ops
-        invalid_count += not legal
+        if not legal:
+            invalid_count += 1
     assert invalid_count > seeds.case_count / 8
 
 
@@ -66,7 +67,8 @@ def test_dropping_irrelevant_ops_preserves_verdict(name: str, seeds: Seeds) -> N
     for rng, model, all_ops in random_cases(name, seeds(150)):
         ops = [make_optional(t) if rng.random() < 0.5 else t for t in all_ops]
         remaining = drop_irrelevant_ops(model, ops, [model.initial()])
-        dropped += len(remaining) < len(ops)
+        if len(remaining) < len(ops):
+            dropped += 1
         legal = are_ops_linearizable(model, ops)
         assert are_ops_linearizable(model, remaining) is legal, (ops, remaining)
     assert dropped > seeds.case_count / 8
@@ -220,7 +222,8 @@ def test_dropping_ops_on_unobserved_strings_preserves_verdict(seeds: Seeds) -> N
         remaining = drop_unobservable_ops(
             model, Counterexample(ops, [""], optional_ids=optional)
         ).ops
-        dropped += len(remaining) < len(ops)
+        if len(remaining) < len(ops):
+            dropped += 1
         assert are_ops_linearizable(model, remaining, "") is are_ops_linearizable(model, ops, ""), (
             ops,
             remaining,

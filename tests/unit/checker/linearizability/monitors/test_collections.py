@@ -129,7 +129,8 @@ def test_monitor_agrees_with_search_on_long_histories(name: str, seeds: Seeds) -
         assert end is None or seed % 3, str(ops)
         is_valid = try_general_search(model, ops if end is None else take_prefix(ops, end - 1))
         assert is_valid is not False, str(ops)
-        confirmed += bool(is_valid)
+        if is_valid:
+            confirmed += 1
         if end is not None:
             invalid_count += 1
             violation = monitor.explain_violation(model, ops, end)

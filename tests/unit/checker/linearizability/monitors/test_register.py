@@ -37,7 +37,8 @@ def test_shortest_violating_prefix_agrees_with_brute_force(seeds: Seeds) -> None
         if end is not None:
             invalid_count += 1
             violation = register.explain_violation(CasRegisterModel(), ops, end)
-            silent += violation is None or violation.kind == register.SPURIOUS_CAS_FAILURE
+            if violation is None or violation.kind == register.SPURIOUS_CAS_FAILURE:
+                silent += 1
             assert not are_ops_linearizable(CasRegisterModel(), take_prefix(ops, end)), ops
             assert are_ops_linearizable(CasRegisterModel(), take_prefix(ops, end - 1)), ops
     assert invalid_count > seeds.case_count / 6
@@ -55,7 +56,8 @@ def test_monitor_agrees_with_search_on_long_histories(
         expected = run_search(frontier_search, CasRegisterModel(), ops)
         end = run_to_completion(register.find_first_violation(CasRegisterModel(), ops))
         assert end == (None if expected.valid else expected.violation_rank), ops
-        invalid_count += end is not None
+        if end is not None:
+            invalid_count += 1
     assert 0.15 < invalid_count / seeds.case_count < 0.9
 
 

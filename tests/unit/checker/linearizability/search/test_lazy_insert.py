@@ -69,7 +69,8 @@ def test_searches_agree_with_brute_force(name: str, seeds: Seeds) -> None:
         model = MODELS[name]()
         ops = random_ops(Random(f"repeats/{name}/{seed}"), name)
         valid = are_ops_linearizable(model, ops)
-        invalid_count += not valid
+        if not valid:
+            invalid_count += 1
         for search, verdict in run_collection_searches(model, ops).items():
             assert verdict.valid == valid, (search, ops)
             if not valid:
@@ -95,7 +96,8 @@ def test_searches_agree_with_general_search_on_long_histories(name: str, seeds: 
         )
         model, ops = encode_for_model(name, history)
         expected = run_search(depth_first_search, model, ops)
-        invalid_count += not expected.valid
+        if not expected.valid:
+            invalid_count += 1
         for search, verdict in run_collection_searches(model, ops).items():
             assert verdict == expected, (search, seed)
     assert invalid_count > seeds.case_count / 10

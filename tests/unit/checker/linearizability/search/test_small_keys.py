@@ -59,7 +59,8 @@ def test_frontier_kernel_agrees_with_brute_force(lost_ratio: float, seeds: Seeds
                 search.restore(start)
                 status = search.run_slice(UNLIMITED, search.step_count, max_rows, mode, UNLIMITED)
                 tally[max_rows, mode, status] += 1
-                lossy[max_rows, mode] += search.is_lossy
+                if search.is_lossy:
+                    lossy[max_rows, mode] += 1
                 assert status in (DONE, EXHAUSTED)
                 if status == DONE and (not search.is_lossy or mode == TRUNCATE):
                     assert case.first_bad_rank == VALID, str(case)

@@ -212,7 +212,8 @@ def test_third_party_layouts_load_the_same_by_column_and_by_line(
         expected = load_or_error(path, split_key)
         monkeypatch.setattr("weaklink.harness.history.history.COLUMNAR_MIN_BYTES", 0)
         assert load_or_error(path, split_key) == expected
-        accepted += not isinstance(expected, str) and load(path).columns is not None
+        if not isinstance(expected, str) and load(path).columns is not None:
+            accepted += 1
     assert accepted > seeds.case_count / 3
 
 

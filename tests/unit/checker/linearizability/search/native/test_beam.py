@@ -71,7 +71,8 @@ def test_beam_search_agrees_with_brute_force(
         context = str(history.ops)
         expected = linearizability.is_linearizable(model, history)
         decided += 1
-        invalid_count += not expected
+        if not expected:
+            invalid_count += 1
         verdict = run_compiled_search(model, steps)
         assert verdict.valid == expected, context
         if not expected:

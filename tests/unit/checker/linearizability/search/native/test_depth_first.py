@@ -85,7 +85,8 @@ def test_beam_search_resumes_where_depth_first_search_gave_up(
                 search.run_slice(1 << 40, search.step_count, UNLIMITED, TRUNCATE, 1 << 40) == DONE
             )
             assert not (is_linearizable and bad), (seed, checkpoint.step)
-            resumed += is_linearizable
+            if is_linearizable:
+                resumed += 1
     assert resumed > 50
 
 

@@ -131,7 +131,8 @@ def test_narrow_beam_finds_only_real_linearizations(seeds: Seeds) -> None:
         ops = random_register_ops(rng, 120, 10, wrong=rng.choice((0.0, 0.1)))
         search = NativeFrontierSearch(build_steps(ops).tables)
         end = search.run_slice(1 << 40, search.step_count, 2, TRUNCATE, 1 << 40)
-        found += end == DONE
+        if end == DONE:
+            found += 1
         assert (end == EXHAUSTED and search.is_lossy) or (end == DONE) == (
             run_python_search(ops) < 0
         )
@@ -160,7 +161,8 @@ def test_checkpoints_match_a_search_stopped_at_that_step(seeds: Seeds) -> None:
             assert (expected.step, expected.is_lossy) == (checkpoint.step, checkpoint.is_lossy)
             assert np.array_equal(expected.rows[:, :-1], checkpoint.rows[:, :-1])
             compared += 1
-            lossy += checkpoint.is_lossy
+            if checkpoint.is_lossy:
+                lossy += 1
     assert compared > 7 * seeds.case_count and seeds.case_count / 2 < lossy < compared
 
 
@@ -204,7 +206,8 @@ def test_merging_window_fails_only_on_invalid_history(seeds: Seeds) -> None:
             ):
                 assert 0 <= end < search.step
                 dead += 1
-                late += k > 0
+                if k > 0:
+                    late += 1
     assert dead > seeds.case_count / 3 and late > seeds.case_count / 6
 
 

@@ -58,7 +58,8 @@ def test_table_agrees_with_model_on_random_sequences(seeds: Seeds) -> None:
                     text = after
                     state = int(states.next[state, c])
                     legal += 1
-                    merged_count += state == MERGED_STATE
+                    if state == MERGED_STATE:
+                        merged_count += 1
     assert legal > 13 * seeds.case_count
     assert merged_count > 1.3 * seeds.case_count
 

@@ -100,7 +100,8 @@ def test_array_layout_matches_python_scan(seeds: Seeds) -> None:
         steps = tabulate_steps(model, ops)
         assert steps is not None
         assert_same_layout(steps, scan)
-        dropped += sum(op.ret == FOREVER for op in ops) > len(scan.indeterminate)
+        if sum(op.ret == FOREVER for op in ops) > len(scan.indeterminate):
+            dropped += 1
     assert dropped > seeds.case_count / 6
 
 
