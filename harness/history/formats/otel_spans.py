@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.tabular import HistoryTable
+from weaklink.harness.history.formats.tabular.table import HistoryTable
 
 SPANS_FILE_START = re.compile(
     rb'\s*\{\s*"(?:resource(?:Spans|Metrics|Logs)"|batches"|name":\s*"[^\n]*",\s*"context":)'

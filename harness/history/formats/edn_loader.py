@@ -1,0 +1,138 @@
+"""Build histories from the entries that edn_history.py reads."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import astuple
+
+from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
+from weaklink.harness.history.formats.edn_values import EdnKeyword
+from weaklink.harness.history.formats.general_loader import (
+    DETAIL_FIELDS,
+    LenientOp,
+    extract_details,
+    history_from_rows,
+)
+from weaklink.harness.history.formats.missing_fields import EventRow
+from weaklink.harness.history.history import (
+    History,
+    is_large_file,
+    try_build_columnar,
+)
+from weaklink.harness.history.op import (
+    FAIL,
+    INFO,
+    Op,
+    OpFields,
+)
+from weaklink.harness.history.values import values_equal
+
+_EDN_FIELDS = frozenset([*Op.__struct_fields__, *DETAIL_FIELDS])
+
+
+def load_edn(data: bytes, source: str, split_key: bool) -> History:
+    """Load an EDN history. With `split_key`, values are `[key value]` pairs."""
+    if is_large_file(data):
+        history = _try_load_columns(data, source, split_key)
+        if history is not None:
+            return history
+    rows = list(iter_edn_rows(data, source))
+    history = history_from_rows(
+        rows, source, split_key, values_include_keys=_all_values_include_keys(rows)
+    )
+    history.details = extract_details(history, rows)
+    return history
+
+
+def _try_load_columns(data: bytes, source: str, split_key: bool) -> History | None:
+    """Load an EDN history straight into columns, or return None if it needs the general loader."""
+    # Assume that all values repeat their keys, and start again if one does not.
+    for values_include_keys in (True, False):
+        events = _EdnEvents(data, source, values_include_keys)
+        try:
+            history = try_build_columnar(events, source, events.lines, split_key=split_key)
+        except _KeyNotRepeatedError:
+            continue
+        except msgspec.ValidationError:
+            return None
+        if history is not None:
+            history.details = events.details
+        return history
+    return None
+
+
+class _KeyNotRepeatedError(Exception):
+    """An entry has a key, but its value is not `[key value]`."""
+
+
+class _EdnEvents:
+    """The events of an EDN history, with the conversions of `normalize_op` except `split_key`.
+
+    Iterating fills the attributes `lines` and `details`, which are as in `History`.
+    """
+
+    def __init__(self, data: bytes, source: str, values_include_keys: bool) -> None:
+        self._batches = iter_entry_batches(data, source, _EDN_FIELDS)
+        self._values_include_keys = values_include_keys
+        self.lines = array("q")
+        self.details: dict[int, dict[str, Any]] = {}
+
+    def __iter__(self) -> Iterator[OpFields]:
+        return map(astuple, chain.from_iterable(map(self._convert_batch, self._batches)))
+
+    def _convert_batch(self, batch: EntryBatch) -> list[LenientOp]:
+        names = set().union(*batch.entries)
+        for name in filter(names.__contains__, DETAIL_FIELDS):
+            for i, entry in enumerate(batch.entries, len(self.lines)):
+                if name in entry:
+                    self.details.setdefault(i, {})[name] = entry[name]
+        self.lines.extend(batch.lines)
+        try:
+            ops = msgspec.convert(batch.entries, list[LenientOp])
+        except msgspec.ValidationError:
+            ops = msgspec.convert(list(map(_coerce_fields, batch.entries)), list[LenientOp])
+        if self._values_include_keys and "key" in names:
+            for op, entry in zip(ops, batch.entries, strict=True):
+                if op.key is not UNSET and not _value_includes_key(entry):
+                    raise _KeyNotRepeatedError
+                if op.key is not UNSET and type(op.process) is int and op.f is not None:
+                    op.value = op.value[1]
+        for op in [op for op in ops if type(op.value) is EdnKeyword]:
+            op.value = str(op.value)
+            if type(op.process) is int and op.type in (FAIL, INFO) and op.error is UNSET:
+                op.error = op.value
+                op.value = None
+        return ops
+
+
+def _coerce_fields(entry: dict[Any, Any]) -> dict[str, Any]:
+    """Convert the fields for which the general loader accepts more types than `LenientOp`."""
+    fields = {name: entry[name] for name in _EDN_FIELDS.intersection(entry) if name != "index"}
+    if fields.get("f") is not None:
+        fields["f"] = str(fields["f"])
+    if isinstance(fields.get("process"), str) and type(fields.get("time")) is not int:
+        fields["time"] = None
+    return fields
+
+
+def iter_edn_rows(data: bytes, source: str) -> Iterator[EventRow]:
+    """Yield `(line number, fields)` for each operation in an EDN history."""
+    for batch in iter_entry_batches(data, source, _EDN_FIELDS):
+        yield from zip(batch.lines, batch.entries, strict=True)
+
+
+def _all_values_include_keys(rows: list[EventRow]) -> bool:
+    """Return whether every row with a key has the value `[key value]`, as `dump_edn` writes."""
+    return all("key" not in row or _value_includes_key(row) for _, row in rows)
+
+
+def _value_includes_key(row: dict[str, Any]) -> bool:
+    """Return whether a row's value is a `[key value]` pair that repeats the row's `key` field."""
+    value = row.get("value")
+    return isinstance(value, list) and len(value) == 2 and values_equal(value[0], row["key"])

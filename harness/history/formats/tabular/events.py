@@ -1,0 +1,230 @@
+"""Turn the rows of a table into invocations and completions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any
+
+from msgspec import UNSET
+
+from weaklink.harness.base.errors import HistoryError, truncate_middle
+from weaklink.harness.history.formats.column_mapping import (
+    ColumnMapping,
+)
+from weaklink.harness.history.formats.table_cells import (
+    NULL_WORDS,
+    is_empty,
+    is_null,
+    parse_boolean,
+)
+from weaklink.harness.history.formats.tabular.column_detection import (
+    list_unused_columns,
+    map_columns,
+)
+from weaklink.harness.history.formats.tabular.op_kinds import (
+    READ_OPS,
+    VALUELESS_OPS,
+    is_read_only_txn,
+)
+from weaklink.harness.history.formats.tabular.row_selection import select_rows
+from weaklink.harness.history.formats.tabular.schedule import build_schedule
+from weaklink.harness.history.formats.tabular.table import HistoryTable, take_rows
+from weaklink.harness.history.formats.tabular.value_readers import create_value_readers
+from weaklink.harness.history.formats.tabular.value_syntax import (
+    find_possible_nulls,
+    infer_value_syntax,
+)
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields
+from weaklink.harness.history.values import values_equal
+
+_OUTPUT_HINT = "--columns output=NAME"
+
+
+class TableEvents:
+    """The invocations and completions of a table. Iterating yields them in time order.
+
+    Attributes:
+        lines: The line number of each event.
+
+    Raises:
+        HistoryError: If the table is empty, invalid or ambiguous. Iterating may also raise it.
+    """
+
+    def __init__(self, data: HistoryTable, mapping: ColumnMapping) -> None:
+        if not data.lines:
+            raise HistoryError(
+                f"{data.source}:1: the file contains no operations", path=data.source, line=1
+            )
+        table = map_columns(data, mapping)
+        self._has_keys = not all(map(is_empty, chain(*table.get_present_columns("key"))))
+        select_rows(table)
+        self._table = table
+        self._schedule = build_schedule(table)
+        self._syntax = infer_value_syntax(table, self._schedule)
+        self._has_null_read = False  # Set by iterating.
+        self.lines = take_rows(table.data.lines, self._schedule.rows)
+
+        self._require_value_columns()
+        if indeterminate := self._schedule.types.count(INFO):
+            table.notes.append(
+                f"operations that may or may not have taken effect: {indeterminate:,}"
+            )
+
+    def __iter__(self) -> Iterator[OpFields]:
+        table = self._table
+        schedule = self._schedule
+        fs = schedule.fs
+        processes = schedule.processes
+        keys = table.map_rows(table.read_key, "key")
+        nodes = table.map_rows(table.read_node, "node")
+        errors = table.map_rows(table.read_error, "error")
+        read_value, read_output, read_old = create_value_readers(table, self._syntax)
+        has_output = "output" in table.field_columns
+        has_old = "old" in table.field_columns
+        pending: dict[int, tuple[int, Any, Any]] = {}  # By process: the row, value and argument.
+        for row, type_, time in zip(schedule.rows, schedule.types, schedule.times, strict=True):
+            process = processes[row]
+            f = fs[row]
+            key = keys[row]
+            node = nodes[row]
+            if type_ == INVOKE:
+                if not f or (self._has_keys and key is UNSET and f != "txn"):
+                    raise self._incomplete_row_error(row)
+                value = argument = read_value(row)
+                if f in READ_OPS and not (type(value) is list and is_read_only_txn(value)):
+                    argument = None
+                elif has_old and f == "cas":
+                    argument = [read_old(row), value]
+                pending[process] = row, value, argument
+                yield None, time, process, INVOKE, f, argument, UNSET, key, node
+                continue
+
+            if process not in pending:
+                raise table.row_error(
+                    row,
+                    "a completion has no invocation. If each row is a whole operation, use "
+                    "--columns start=NAME,end=NAME. Available columns: "
+                    f"{', '.join(table.column_names)}",
+                )
+            call_row, sent, argument = pending.pop(process)
+            error = errors[row]
+            value = sent
+            if call_row != row:  # A separate row for the completion may omit these cells.
+                f = f or fs[call_row]
+                value = read_value(row) if type_ == OK else None
+                key = keys[call_row] if key is UNSET else key
+                node = node or nodes[call_row]
+
+            result = argument
+            if type_ == OK and argument is None and f in READ_OPS:
+                result = read_output(row) if has_output else value
+                if has_output and value is not None:
+                    result = self._resolve_read_result(row, value, result)
+                self._has_null_read |= result is None
+            elif type_ == OK and (has_output or call_row != row):
+                output = read_output(row) if has_output else value
+                type_, result = self._interpret_output(f, argument, sent, value, output)
+            elif table.has_span_columns and error is UNSET:
+                error = table.find_span_failure(row) or UNSET
+            yield None, time, process, type_, f, result, error, key, node
+
+    def list_assumptions(self) -> tuple[str, ...]:
+        """Return the notes, including those that result from iterating."""
+        if not (text := truncate_middle(self._syntax.dialect.unquoted_example, 40)):
+            return tuple(self._table.notes)
+        note = (
+            f"{text} occurs with and without quotes: treating both as the same value (change this "
+            "with --columns values=json)"
+        )
+        return (*self._table.notes, note)
+
+    def find_possible_nulls(self) -> tuple[str, ...]:
+        """Return the words that were read as text, but may mean null. Call it after iterating."""
+        if self._has_null_read:
+            return ()
+        return find_possible_nulls(self._table, self._schedule, self._syntax.dialect)
+
+    def _interpret_output(
+        self, f: str, argument: Any, sent: Any, value: Any, output: Any
+    ) -> tuple[str, Any]:
+        """Return the type and value of the completion for an ok row that is not a read.
+
+        Args:
+            f: The operation's name.
+            argument: The value of its invocation.
+            sent: The `value` cell of the invocation's row.
+            value: The `value` cell of the completion's row, which may be the same row.
+            output: The `output` cell of that row, or `value` if there is no such column.
+        """
+        if value is not sent and output in (None, "OK", "ok") and value not in (None, sent):
+            output = value
+        if f == "cas" and output == sent:
+            columns = self._table.field_columns
+            if "old" in columns and "output" not in columns:  # The row only repeats the new value.
+                return OK, argument
+        if output in ("OK", "ok") and output != argument:  # An acknowledgment is not a result.
+            return OK, argument if f == "txn" else None
+        if f == "cas" and isinstance(swapped := parse_boolean(output), bool):
+            return (OK, None) if swapped else (FAIL, argument)
+        return OK, parse_boolean(output) if f == "contains" else output
+
+    def _resolve_read_result(self, row: int, value: Any, output: Any) -> Any:
+        """Choose the result of a read from its `value` and `output` cells.
+
+        Raises:
+            HistoryError: If they conflict and the user has not specified the output column.
+        """
+        if self._table.mapping.settings.get("output"):
+            return output
+        if output is not None and not values_equal(output, value):
+            both = f"{self._table.field_columns['value']} or {self._table.field_columns['output']}"
+            raise self._table.row_error(
+                row,
+                f"the result of this read could be in column {both}. Specify the column with "
+                f"{_OUTPUT_HINT}",
+            )
+        return value
+
+    def _incomplete_row_error(self, row: int) -> HistoryError:
+        if not self._schedule.fs[row]:
+            return self._table.row_error(row, f"{self._table.field_columns['f']} is empty")
+        return self._table.row_error(
+            row, f"this row has no {self._table.field_columns['key']}, but others do"
+        )
+
+    def _require_value_columns(self) -> None:
+        """Raise HistoryError if the table's column of values was probably not recognized.
+
+        This applies only if the table has columns that were not used. The signs are that operations
+        need a value but no value column was found, or that every successful read returned nothing.
+        """
+        table = self._table
+        unused_columns = list_unused_columns(table)
+        if not unused_columns:
+            return
+        fs = self._schedule.fs
+        known_fields = {*table.field_columns, *table.mapping.settings}
+        if "value" not in known_fields and not VALUELESS_OPS.issuperset(filter(None, fs)):
+            raise table.table_error(
+                "cannot find the `value` column. Specify it with --columns value=NAME"
+            )
+        if "output" in known_fields or READ_OPS.isdisjoint(fs):
+            return
+
+        reads = (value for _, _, _, type_, f, value, *_ in self if type_ == OK and f in READ_OPS)
+        has_only_null_reads = next(reads, UNSET) is None and all(value is None for value in reads)
+        if has_only_null_reads and (names := list(filter(self._may_hold_results, unused_columns))):
+            raise table.table_error(
+                f"no read has a value. If the results are in {' or '.join(names)}, use "
+                f"{_OUTPUT_HINT}. If every read returned null, use --columns output= instead"
+            )
+
+    def _may_hold_results(self, name: str) -> bool:
+        """Return whether a column has data for reads, and at most a placeholder for invocations."""
+        cells = self._table.data.columns[name]
+        before = set()
+        if "start" not in self._table.field_columns:
+            before = self._schedule.find_event_cells(cells, INVOKE, set(self._schedule.fs))
+        after = self._schedule.find_event_cells(cells, OK, {*READ_OPS, ""}) - before
+        return len(before - NULL_WORDS - {""}) <= 1 and not all(map(is_null, after))

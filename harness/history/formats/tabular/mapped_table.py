@@ -1,0 +1,180 @@
+"""Read the cells of a table by the op field that they hold, such as "key" or "type"."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from msgspec import UNSET, json
+
+from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.history.formats.column_mapping import (
+    ColumnMapping,
+)
+from weaklink.harness.history.formats.table_cells import (
+    is_empty,
+    is_null,
+    parse_boolean,
+    parse_key,
+)
+from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
+from weaklink.harness.history.formats.tabular.table import HistoryTable
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK
+from weaklink.harness.history.values import format_key_name
+
+VALUE_FIELDS = "value", "output", "old"
+_TYPE_SYNONYMS = {
+    word: type_
+    for type_, words in {
+        INVOKE: "invoke call start begin",
+        OK: "ok success true t unset",
+        FAIL: "fail",
+        INFO: "info unknown timeout error failed failure false f",  # These may have taken effect.
+    }.items()
+    for word in words.split()
+}
+
+
+class MappedTable:
+    """A table, together with the meaning of its columns. `map_columns` creates it.
+
+    Attributes:
+        data: The cells.
+        mapping: The user's `--columns`.
+        field_columns: The name of the column that holds each op field.
+        column_names: The names of the columns in the file.
+        has_span_columns: Whether any column describes a span, which is also possible in CSV.
+        notes: A sentence for each assumption that was made.
+    """
+
+    def __init__(self, data: HistoryTable, mapping: ColumnMapping) -> None:
+        self.data = data
+        self.mapping = mapping
+        self.field_columns: dict[str, str] = {}
+        self.column_names = list(data.columns)
+        self.has_span_columns = any(name.startswith("span.") for name in data.columns)
+        self.notes = list(data.notes)
+
+    def get_cell(self, row: int, field: str) -> Any:
+        return self.get_named_cell(row, self.field_columns.get(field, ""))
+
+    def get_named_cell(self, row: int, name: str) -> Any:
+        column = self.data.columns.get(name)
+        return None if column is None else column[row]
+
+    def has_cell(self, row: int, field: str) -> bool:
+        return not is_empty(self.get_cell(row, field))
+
+    def get_column(self, field: str) -> list[Any]:
+        """Return the cells for an op field, which are all None if the field has no column."""
+        if field in self.field_columns:
+            return self.data.columns[self.field_columns[field]]
+        return [None] * len(self.data.lines)
+
+    def get_text_column(self, field: str) -> list[str]:
+        cells = self.get_column(field)
+        if self.data.is_spans or field not in self.field_columns:
+            return ["" if cell is None else format_key_name(cell) for cell in cells]
+        return cells
+
+    def get_present_columns(self, *fields: str) -> list[list[Any]]:
+        names = self.field_columns
+        return [self.data.columns[names[field]] for field in fields if field in names]
+
+    def map_rows(self, read: Callable[[int], Any], *fields: str) -> list[Any]:
+        """Return `read(row)` for each row, given that it depends only on the cells for `fields`."""
+        return self.map_distinct(read, self.get_present_columns(*fields))
+
+    def map_distinct(self, read: Callable[[int], Any], columns: list[list[Any]]) -> list[Any]:
+        """Return `read(row)` for each row, with one call for all rows that agree in `columns`."""
+        rows = self.data.rows
+        if self.has_span_columns:  # These may be unhashable, and affect the outcome of a row.
+            return list(map(read, rows))
+        if not columns:
+            return [read(0)] * len(rows)
+        first_rows: dict[Any, int] = {}
+        cells = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
+        representatives = list(map(first_rows.setdefault, cells, rows))
+        results = {row: read(row) for row in first_rows.values()}
+        return list(map(results.__getitem__, representatives))
+
+    def clear_cells(self, text: str) -> None:
+        """Empty the cells that equal `text`, except in the columns of names."""
+        names = {self.field_columns.get(field) for field in ("f", "key", "process")}
+        for columns in (self.data.columns, self.data.unstripped):
+            for name in columns.keys() - names:
+                columns[name] = ["" if cell == text else cell for cell in columns[name]]
+
+    def read_f(self, row: int) -> str:
+        """Return a row's operation name, mapped by `--columns` or else lowercased, or ""."""
+        cell = self.get_cell(row, "f")
+        return "" if is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
+
+    def read_key(self, row: int) -> Any:
+        if is_empty(cell := self.get_cell(row, "key")):
+            return UNSET
+        if self.mapping.settings.get("values") == "json":
+            with suppress(*JSON_DECODE_ERRORS):
+                return json.decode(cell) if isinstance(cell, str) else cell
+        return parse_key(format_key_name(cell))
+
+    def read_node(self, row: int) -> Any:
+        return str(self.get_cell(row, "node")) if self.has_cell(row, "node") else UNSET
+
+    def read_error(self, row: int) -> Any:
+        return self.get_cell(row, "error") if self._has_error(row) else UNSET
+
+    def _has_error(self, row: int) -> bool:
+        """Return whether a row's error cell holds anything other than null, false or 0."""
+        cell = self.get_cell(row, "error")
+        return not is_null(cell) and parse_boolean(cell) not in (False, "0")
+
+    def read_type(self, row: int) -> str:
+        """Return a row's event type: "invoke", "ok", "fail" or "info".
+
+        Raises HistoryError if its status is not recognized.
+        """
+        status = self.get_cell(row, "type")
+        if is_empty(status) or (is_null(status) and not self.translate_type(status)):
+            if (status := self.get_named_cell(row, "span.status")) is None:
+                status = "" if "type" in self.field_columns else "ok"
+            if self._has_error(row) and self.translate_type(status) == OK:
+                status = "error"
+            if self.translate_type(status) == OK and self.find_span_failure(row):
+                return INFO
+        type_ = self.translate_type(status) if status != "" else INFO
+        if not type_:
+            raise self.row_error(
+                row,
+                f"unknown {self.field_columns.get('type', 'status')} {status!r}. Use --columns "
+                f"type.ok={status} if the operation took effect, type.fail={status} if it "
+                f"certainly did not, or type.info={status} if the outcome is unknown",
+            )
+        return type_
+
+    def translate_type(self, cell: Any) -> str | None:
+        return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())
+
+    def find_span_failure(self, row: int) -> str | None:
+        """Return the sign, other than its status, that a span's operation failed, or None."""
+        failure: str | None = self.get_named_cell(row, "span.failure")
+        if not failure and self.read_f(row) not in READ_OPS:
+            failure = self.get_named_cell(row, "span.not_found")
+        return failure
+
+    def row_error(self, row: int, message: str) -> HistoryError:
+        """Create a HistoryError that names the file and line of a table row."""
+        source = self.data.source
+        line = self.data.lines[row]
+        span = f"span {self.get_named_cell(row, 'span.id')}: " if self.data.is_spans else ""
+        return HistoryError(f"{source}:{line}: {span}{message}", path=source, line=line)
+
+    def table_error(self, message: str) -> HistoryError:
+        """Create an error about the whole table, which lists the available columns."""
+        kind = "attributes" if self.data.is_spans else "columns"
+        return HistoryError(
+            f"{self.data.source}:1: {message}. Available {kind}: {', '.join(self.column_names)}",
+            path=self.data.source,
+            line=1,
+        )

@@ -1,0 +1,20 @@
+"""Classify operations by what they do with values. No model is known while a table is read."""
+
+from __future__ import annotations
+
+from typing import Any
+
+READ_OPS = frozenset({"read", "get", "dequeue", "pop", "extract-min", "generate"})
+VALUELESS_OPS = READ_OPS | {"acquire", "release", "delete"}
+STORING_OPS = frozenset(
+    {"write", "put", "cas", "add", "append", "enqueue", "push", "insert", "broadcast", "echo"}
+)
+ARITHMETIC_OPS = frozenset({"increment", "transfer", "insert"})
+
+
+def is_read_only_txn(value: Any) -> bool:
+    """Return whether a value is a non-empty list of `["r", key, value]` micro-operations."""
+    is_list = isinstance(value, list) and bool(value)
+    return is_list and all(
+        isinstance(part, list) and len(part) == 3 and part[0] == "r" for part in value
+    )
