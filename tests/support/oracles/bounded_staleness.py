@@ -44,13 +44,13 @@ def is_within_staleness_bounds(
     failed_cas = [
         c for c in calls if c.completion is not None and c.completion.observed is not UNSET
     ]
-    rules = [_time_bound_rule(max_staleness), _version_bound_rule(max_versions or 0)][
-        : 1 + (max_versions is not None)
-    ]
+    rules = [_time_bound_rule(max_staleness)]
+    if max_versions is not None:
+        rules.append(_version_bound_rule(max_versions))
     for rule in rules:
         if not any(
-            all(_is_failed_cas_valid(effect_times, states, model, c) for c in failed_cas)
-            and all(rule(effect_times, states, model, c) for c in reads)
+            all(_is_failed_cas_valid(effect_times, states, model, call) for call in failed_cas)
+            and all(rule(effect_times, states, model, call) for call in reads)
             for effect_times, states in _enumerate_schedules(model, (model.initial(),), (), updates)
         ):
             return False

@@ -206,7 +206,9 @@ def has_garbage_read(txns: Sequence[OracleTransaction]) -> bool:
             for f, k, v in other.micro_ops
             if f == "w"
         }
-        for f, key, value in txn.micro_ops if txn.outcome == "ok" else ():
+        if txn.outcome != "ok":
+            continue
+        for f, key, value in txn.micro_ops:
             if f == "w":
                 written.add((key, value))
             elif value is not None and (key, value) not in written:

@@ -81,10 +81,13 @@ def _rank_events(history: History) -> dict[int, int]:
         for i, op in enumerate(history.ops)
         if op.is_client and op.type != INFO
     )
-    events = [
-        (op.time, 1 if i in sequential_ties else 0 if op.type == INVOKE else 2, i)
-        for i, op in enumerate(history.ops)
-    ]
+
+    def rank_among_ties(i: int) -> int:
+        if i in sequential_ties:
+            return 1
+        return 0 if history.ops[i].type == INVOKE else 2
+
+    events = [(op.time, rank_among_ties(i), i) for i, op in enumerate(history.ops)]
     return {id(history.ops[i]): rank for rank, (_, _, i) in enumerate(sorted(events))}
 
 
@@ -257,7 +260,9 @@ class SmallHistoryGenerator:
                 else self._next_value()
             )
             amount = 1 if self.has_unique_values else rng.choice((1, 1, 2, -1, 0))
-            return f, None if f == "read" else amount if f == "increment" else appended
+            if f == "read":
+                return f, None
+            return f, amount if f == "increment" else appended
         if self.model_name == "kv":
             f = rng.choice(("read", "write", "cas", "increment", "increment"))
             old = self._random_value()

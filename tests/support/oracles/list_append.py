@@ -116,17 +116,19 @@ def has_one_write_order(history: History) -> bool:
     A reader's own trailing appends show no order, because they may still be buffered.
     """
     txns = [txn for txn in extract_txns(history) if txn.is_definite]
-    appends = [[(key, it) for f, key, it in txn.micro_ops if f == "append"] for txn in txns]
+    appends = [[(key, value) for f, key, value in txn.micro_ops if f == "append"] for txn in txns]
     committed = {element for own in appends for element in own}
     reads = []
     for txn, own in zip(txns, appends, strict=True):
-        for _, key, value in (it for it in txn.micro_ops if it[0] == "r"):
-            seen = [(key, it) for it in value or () if (key, it) in committed]
+        for f, key, value in txn.micro_ops:
+            if f != "r":
+                continue
+            seen = [(key, element) for element in value or () if (key, element) in committed]
             others = [element for element in seen if element not in own]
             reads.append((key, others if others == seen[: len(others)] else seen))
     return any(
         all(
-            [it for own in order for it in own if it[0] == key][: len(seen)] == seen
+            [append for own in order for append in own if append[0] == key][: len(seen)] == seen
             for key, seen in reads
         )
         for order in permutations(filter(None, appends))

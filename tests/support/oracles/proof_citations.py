@@ -144,16 +144,20 @@ class CitationVerifier:
             assert reader.position < statement.target.position
 
     def verify_anomalous_read(self, statement: ProofStatement) -> None:
+        kind = self.anomaly.kind
+        assert statement.target.op == self.anomaly.violating_op
+        if kind in ("G1a", "G1b", "partial-append", "future-read"):
+            self.verify_wr(statement)
+        if kind in ("internal", "unrepeatable", "future-read"):
+            assert statement.source.op == statement.target.op
+        self._verify_read_evidence(kind, statement)
+
+    def _verify_read_evidence(self, kind: str, statement: ProofStatement) -> None:
+        """Assert that the cited micro-operations show an anomaly of this kind."""
         other, read, *evidence = self.look_up_all(statement)
         source = statement.source
         target = statement.target
         assert read.f == "r"
-        assert target.op == self.anomaly.violating_op
-        kind = self.anomaly.kind
-        if kind in ("G1a", "G1b", "partial-append", "future-read"):
-            self.verify_wr(statement)
-        if kind in ("internal", "unrepeatable", "future-read"):
-            assert source.op == target.op
         match kind:
             case "G1a":
                 assert self.calls[source.op].is_failed

@@ -46,6 +46,26 @@ def value_at(versions: VersionsByKey, key: Any, position: int) -> Any:
     return values[index - 1] if index else None
 
 
+def _compare_with_log(op: Op, versions: VersionsByKey) -> list[str]:
+    """Describe how the values of a completion differ from the log at its position."""
+    positions, values = versions.get(op.key, ([], []))
+    logged = value_at(versions, op.key, op.position)
+    problems = []
+    if op.f != "read" and op.type == OK:
+        new = op.value if op.f == "write" else op.value[1]
+        if positions.count(op.position) != 1 or logged != new:
+            problems.append("its write is not in the log")
+        if op.f == "cas" and value_at(versions, op.key, op.position - 1) != op.value[0]:
+            problems.append("it did not replace the old value")
+    elif op.f == "read" and logged != op.value:
+        problems.append(f"the value there was {logged}")
+    elif op.f == "cas" and op.value[1] in values:
+        problems.append("it failed, but its write is in the log")
+    elif op.error == "precondition-failed" and logged != op.observed:
+        problems.append(f"the value there was {logged}")
+    return problems
+
+
 def find_log_mismatches(
     history: Iterable[Op], node_state: NodeState, *, fresh_reads: bool
 ) -> list[str]:
@@ -65,27 +85,12 @@ def find_log_mismatches(
         if op.type == INVOKE:
             floors[op.process] = (max_position, session_positions.get(client, 0))
             continue
-        key = op.key
         if op.type == FAIL and op.error == "timeout":
             continue
         prefix = f"{op}: "
         position = op.position
         is_write = op.f != "read" and op.type == OK
-        if is_write:
-            new = op.value if op.f == "write" else op.value[1]
-            if (
-                versions.get(key, ([], []))[0].count(position) != 1
-                or value_at(versions, key, position) != new
-            ):
-                problems.append(prefix + "its write is not in the log")
-            if op.f == "cas" and value_at(versions, key, position - 1) != op.value[0]:
-                problems.append(prefix + "it did not replace the old value")
-        elif op.f == "read" and value_at(versions, key, position) != op.value:
-            problems.append(prefix + f"the value there was {value_at(versions, key, position)}")
-        elif op.f == "cas" and op.value[1] in versions.get(key, ([], []))[1]:
-            problems.append(prefix + "it failed, but its write is in the log")
-        elif op.error == "precondition-failed" and value_at(versions, key, position) != op.observed:
-            problems.append(prefix + f"the value there was {value_at(versions, key, position)}")
+        problems += [prefix + problem for problem in _compare_with_log(op, versions)]
         global_floor, session_floor = floors[op.process]
         min_position = global_floor if is_write or fresh_reads else session_floor
         if position < min_position or (is_write and position == min_position):

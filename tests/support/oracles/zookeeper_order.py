@@ -55,9 +55,9 @@ def has_legal_order(all_ops: Sequence[ZkOracleOp], model: Any, real_time: bool) 
     The order must preserve each client's order. With `real_time`, an operation other than a read
     must also follow every operation that returned before it was called.
     """
-    ops = [op for op in all_ops if _is_informative(op)] + list(_possible_expirations(all_ops)) * (
-        model is TreeOracleModel
-    )
+    ops = [op for op in all_ops if _is_informative(op)]
+    if model is TreeOracleModel:
+        ops += _possible_expirations(all_ops)
     precedence = [[_must_precede(a, b, real_time) for b in ops] for a in ops]
     return _search(ops, precedence, [], model.initial, model)
 
@@ -187,25 +187,30 @@ class TreeOracleModel:
         return result, None, tree
 
     @classmethod
+    def _create(cls, tree: dict[str, Any], value: list[Any], owner: Hashable) -> Any:
+        path = value[0]
+        flags = value[2] if len(value) > 2 else ""
+        if _parent_path(path) not in tree:
+            return "no-node"
+        if tree[_parent_path(path)][3] is not None:
+            return "no-children-for-ephemerals"
+        if "s" in flags:
+            parent = cls._stat(tree, _parent_path(path))
+            creations = (parent["cversion"] + parent["numChildren"]) // 2
+            path += f"{creations:010d}"
+        if path in tree:
+            return "node-exists"
+        tree[path] = [value[1], 0, 0, owner if "e" in flags else None]
+        tree[_parent_path(path)][2] += 1
+        return [path, cls._stat(tree, path)]
+
+    @classmethod
     def _apply_to_tree(cls, tree: dict[str, Any], f: str, value: list[Any], owner: Hashable) -> Any:
         if f == "sync":
             return None
         path = value[0]
         if f == "create":
-            flags = value[2] if len(value) > 2 else ""
-            if _parent_path(path) not in tree:
-                return "no-node"
-            if tree[_parent_path(path)][3] is not None:
-                return "no-children-for-ephemerals"
-            if "s" in flags:
-                parent = cls._stat(tree, _parent_path(path))
-                creations = (parent["cversion"] + parent["numChildren"]) // 2
-                path += f"{creations:010d}"
-            if path in tree:
-                return "node-exists"
-            tree[path] = [value[1], 0, 0, owner if "e" in flags else None]
-            tree[_parent_path(path)][2] += 1
-            return [path, cls._stat(tree, path)]
+            return cls._create(tree, value, owner)
         if path not in tree:
             return None if f == "exists" else "no-node"
         children = sorted(
@@ -220,7 +225,8 @@ class TreeOracleModel:
             tree[_parent_path(path)][2] += 1
             return None
         if f == "setData":
-            tree[path][0], tree[path][1] = value[1], tree[path][1] + 1
+            tree[path][0] = value[1]
+            tree[path][1] += 1
         if f == "check":
             return None
         stat = cls._stat(tree, path)
@@ -359,30 +365,40 @@ def random_history(rng: Random, tree: bool) -> tuple[list[ZkOracleOp], History]:
             execute_through(op)
             continue
         _complete_op(op, now, rng, execute_through, queues, bug_probability)
-        fields: dict[str, Any] = {}
-        if op.session is not None:
-            op.has_session_info = True
-            fields["session"] = op.session
-            if rng.random() < 0.1:
-                op.seq = None
-            else:
-                fields["seq"] = op.seq
-        if op.f == "cas" and op.outcome == "fail":
-            fields["observed"] = op.result
-        error = UNSET if op.outcome == "ok" else op.error
-        value = op.value if op.outcome == "info" else None if op.outcome == "fail" else op.result
-        key = UNSET if op.key is None else op.key
-        events.append(Op(-1, now, op.process, op.outcome, op.f, value, error, key, **fields))
+        events.append(_build_completion(op, now, rng))
         del pending[thread]
         if op.outcome == "info":
             process_generation += 1
-    for op in pending.values():
+    _forget_unknown_outcomes(ops, list(pending.values()))
+    return ops, History(events)
+
+
+def _build_completion(op: ZkOracleOp, now: int, rng: Random) -> Op:
+    """Return the event that completes `op`. Sometimes, both lose their sequence number."""
+    fields: dict[str, Any] = {}
+    if op.session is not None:
+        op.has_session_info = True
+        fields["session"] = op.session
+        if rng.random() < 0.1:
+            op.seq = None
+        else:
+            fields["seq"] = op.seq
+    if op.f == "cas" and op.outcome == "fail":
+        fields["observed"] = op.result
+    error = UNSET if op.outcome == "ok" else op.error
+    value = {"ok": op.result, "fail": None, "info": op.value}[op.outcome]
+    key = UNSET if op.key is None else op.key
+    return Op(-1, now, op.process, op.outcome, op.f, value, error, key, **fields)
+
+
+def _forget_unknown_outcomes(ops: list[ZkOracleOp], pending: list[ZkOracleOp]) -> None:
+    """Remove from the operations what their history does not show."""
+    for op in pending:
         op.session = None
         op.seq = None
     for op in ops:
         if op.outcome == "info":
             op.ret = NO_RETURN
-    return ops, History(events)
 
 
 def _complete_op(

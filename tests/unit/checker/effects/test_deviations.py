@@ -107,11 +107,12 @@ def test_accepted_deviation_covers_no_other_value_or_row(
     normal: list[Any], accepted: list[Any], new: list[Any], is_covered: bool
 ) -> None:
     def send(kinds: list[Any]) -> Effects:
-        rows = tuple(RowChange({"kind": it}) for it in kinds)
+        rows = tuple(RowChange({"kind": kind}) for kind in kinds)
         return (TableChange(TableKey("mail", "POST /", ChangeKind.CALL), len(rows), rows),)
 
     reference = learn_reference([send(normal)])
-    (first,), (second,) = (find_deviations(reference, send(it)) for it in (accepted, new))
+    (first,) = find_deviations(reference, send(accepted))
+    (second,) = find_deviations(reference, send(new))
     assert AcceptedDeviation.from_deviation(first).covers(second) == is_covered
 
 

@@ -104,7 +104,7 @@ def simulate_correct_register(
         f = rng.choice(("read", "write", "cas"))
         new = rng.randrange(values)
         old = rng.choice([state, rng.randrange(values)])
-        value: Any = None if f == "read" else new if f == "write" else [old, new]
+        value: Any = {"read": None, "write": new}.get(f, [old, new])
         process = c + 1000 * incarnations[c]
         type_ = OK
         result = value

@@ -95,7 +95,7 @@ def test_verdict_agrees_with_the_documented_rules(seeds: Seeds) -> None:
         text = "".join(letters)
         result = check(*KILL, *each_second(text), recovery_time=recovery_s and recovery_s * SECOND)
         assert result.verdict == expect_verdict(text, recovery_s), (text, recovery_s)
-        assert result.verdict != "unknown" or all(it.remedy for it in result.findings)
+        assert result.verdict != "unknown" or all(finding.remedy for finding in result.findings)
 
 
 def test_slow_restart_of_one_replica_is_excused_and_counted() -> None:
@@ -160,7 +160,9 @@ def test_errors_that_begin_with_an_upgrade(
         rows.append(fault_op(rollback_ms, "roll-back", fault="upgrade", state="healed"))
     checker = AvailabilityChecker(has_custom_operations=True, allow_late_recovery=False)
     result = checker.check(build_history(*rows, *each_second(letters)), UnlimitedBudget())
-    assert [it.code for it in result.findings] + [it.code for it in result.gaps] == codes
+    assert [finding.code for finding in result.findings] + [
+        gap.code for gap in result.gaps
+    ] == codes
 
 
 def test_rejected_read_of_an_acknowledged_record_is_unknown() -> None:

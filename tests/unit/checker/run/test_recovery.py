@@ -39,7 +39,9 @@ def check_availability(
                 if node == "n2" and KILL_MS <= at < RESTART_MS
                 else respond(at, node, f)
             )
-            op_type = "ok" if error is None else "info" if error == "timeout" else "fail"
+            op_type = "ok"
+            if error is not None:
+                op_type = "info" if error == "timeout" else "fail"
             fields = {"node": leader or node} if error is None else {"error": error}
             rows.append([(at, process, "invoke", f, 1), (at + 9, process, op_type, f, 1, fields)])
     return AvailabilityChecker(placement=ClientPlacement(NODES, 3)).check(
@@ -93,7 +95,9 @@ def test_former_leader_need_not_serve() -> None:
     """If only the leader serves, one node serves at a time, even after an early leader change."""
 
     def leader_at(at: int) -> str:
-        return "n1" if at < 1000 else "n2" if at < KILL_MS else "n3"
+        if at < 1000:
+            return "n1"
+        return "n2" if at < KILL_MS else "n3"
 
     assert (
         availability_cause(lambda at, node, f: None if node == leader_at(at) else ["status-421"])
@@ -164,7 +168,8 @@ def test_run_without_requests_after_the_fault_has_a_gap(
     is_healed: bool, may_end_early: bool
 ) -> None:
     rows = [ok_op(0, 1, 0, "read", 1), fault_op(5, "kill", state="installed")]
-    rows += [fault_op(9, "start", state="healed")] * is_healed
+    if is_healed:
+        rows.append(fault_op(9, "start", state="healed"))
     checker = AvailabilityChecker(may_end_early=may_end_early)
     gaps = checker.check(build_history(*rows), UnlimitedBudget()).gaps
     assert [gap.code for gap in gaps] == ([] if may_end_early else ["recovery-not-checked"])

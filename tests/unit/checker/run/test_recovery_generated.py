@@ -84,7 +84,9 @@ def check_run(
         failure = "timeout" if kill_ms <= at < restart_ms or rng.random() < noise else None
         failure = error if at >= restart_ms and fails(request) else failure
         value, fields = ({"item": key}, {}) if is_custom else (1, {"key": key})
-        outcome = "info" if failure == "timeout" else "fail" if failure else "ok"
+        outcome = "ok"
+        if failure:
+            outcome = "info" if failure == "timeout" else "fail"
         process = 3 * len(rows) + NODES.index(node)
         result = {**fields, "error": failure} if failure else fields
         rows.append(
@@ -99,10 +101,11 @@ def check_run(
     for at in range(0, restart_ms + int(workload_s * 1000), step_ms):
         key = rng.randrange(3 if at < restart_ms else keys_after_restart)
         send(at, rng.choice(fs), rng.choice(NODES), key)
-    for key in range(3) if final_reads_s else ():
-        for attempt in range(20):
-            if send(restart_ms + (final_reads_s or 0) * 1000 + 250 * attempt, "read", "n1", key):
-                break
+    if final_reads_s:
+        for key in range(3):
+            for attempt in range(20):
+                if send(restart_ms + final_reads_s * 1000 + 250 * attempt, "read", "n1", key):
+                    break
     checker = AvailabilityChecker(
         placement=ClientPlacement(NODES, 3), allow_late_recovery=allow_late_recovery
     )

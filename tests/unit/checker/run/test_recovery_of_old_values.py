@@ -52,9 +52,10 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
         else:
             error = "status-404" if order in cancelled else respond(at, created[order])
             send(at, "show", {"order_id": order}, error)
-        for order in created if cancel == "old" and at == KILL_MS - 40 else ():
-            cancelled.add(order)
-            send(at + 10, "cancel", {"order_id": order})
+        if cancel == "old" and at == KILL_MS - 40:
+            for order in created:
+                cancelled.add(order)
+                send(at + 10, "cancel", {"order_id": order})
     checker = AvailabilityChecker(has_custom_operations=True)
     return checker.check(build_history(*rows), UnlimitedBudget()).verdict.value
 

@@ -152,7 +152,8 @@ def test_lists_with_allowed_order_and_duplicates_agree_with_brute_force(seeds: S
             rng.shuffle(seen)
             text = rng.choice([f"ax{element}", "rx{}", f"rx{{}} ax{element}"])
             txns.append((txns[-1][0] + rng.randrange(2), text.format("".join(seen))))
-            state += [element] * ("a" in text)
+            if "a" in text:
+                state += [element]
         phases = sorted({phase for phase, _ in txns})
         script = ";".join("|".join(text for at, text in txns if at == phase) for phase in phases)
         result = check_script(script, "incompatible-order,duplicate-elements")

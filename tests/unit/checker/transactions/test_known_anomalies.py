@@ -117,7 +117,9 @@ def load_recorded_cases() -> list[Any]:
         return [pytest.param("", "", "", marks=pytest.mark.skip(f"no histories in {RECORDED_DIR}"))]
     rows = [line.split("\t") for line in table.read_text().splitlines()[1:]]
     return [
-        pytest.param(name, *verdicts, marks=[pytest.mark.real] * (name in LONG_HISTORIES), id=name)
+        pytest.param(
+            name, *verdicts, marks=[pytest.mark.real] if name in LONG_HISTORIES else [], id=name
+        )
         for name, _, *verdicts in rows
     ]
 

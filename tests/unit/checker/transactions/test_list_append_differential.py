@@ -263,7 +263,7 @@ def test_correct_database_has_no_false_positives(seeds: Seeds) -> None:
         (transactional_database.StaleReadStore, None, "G-single-process", "serializable"),
         (transactional_database.ReadUncommittedStore, None, "G1a", None),
     ],
-    ids=lambda it: getattr(it, "__name__", None),
+    ids=lambda parameter: getattr(parameter, "__name__", None),
 )
 def test_weak_database_shows_its_expected_anomaly(
     store_class: type[transactional_database.SerializableStore],

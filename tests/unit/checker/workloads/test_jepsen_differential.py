@@ -136,7 +136,10 @@ def test_set_full_agrees_with_jepsen(seeds: Seeds) -> None:
             assert data[f"{name}-count"] == outcomes.count(name), seed
         lost = "lost" in outcomes
         stable = "stable" in outcomes
-        assert verdict == ("invalid" if lost else "valid" if stable else "unknown")
+        if lost:
+            assert verdict == "invalid"
+        else:
+            assert verdict == ("valid" if stable else "unknown")
         verdicts[verdict] += 1
     assert min(verdicts["valid"], verdicts["invalid"]) > CASE_COUNT / 10
 
@@ -318,7 +321,9 @@ def _reference_bank_error(balances: dict[int, int | None]) -> str:
     known = [balance for balance in balances.values() if balance is not None]
     if len(known) < len(balances):
         return "nil-balance"
-    return "wrong-total" if sum(known) != 6 else "negative-value" if min(known) < 0 else ""
+    if sum(known) != 6:
+        return "wrong-total"
+    return "negative-value" if min(known) < 0 else ""
 
 
 def test_sequential_and_adya_agree_with_jepsen(seeds: Seeds) -> None:

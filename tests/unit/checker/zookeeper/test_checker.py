@@ -50,7 +50,8 @@ def with_log_gaps(history: History) -> History:
         is_kept = rng.random() < 0.6
         for line in log:
             is_kept ^= rng.random() < 0.08
-            kept += [line] * is_kept
+            if is_kept:
+                kept.append(line)
         return kept
 
     return filter_logs(history, keep)

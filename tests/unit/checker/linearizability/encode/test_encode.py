@@ -140,8 +140,12 @@ def assert_encoded_correctly(
     )
 
     def event_order(i: int) -> tuple[int, int, int]:
-        time = history.ops[i].time - early * (i in op_classes and op_classes[i][0] == "read")
-        return time, 1 if i in sequential_ties else 0 if i in key else 2, i
+        time = history.ops[i].time
+        if i in op_classes and op_classes[i][0] == "read":
+            time -= early
+        if i in sequential_ties:
+            return time, 1, i
+        return time, 0 if i in key else 2, i
 
     by_key: dict[Any, list[int]] = {}
     for at in op_classes:

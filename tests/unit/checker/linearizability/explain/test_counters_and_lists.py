@@ -115,11 +115,12 @@ def test_counter_that_echoes_amounts_causes_no_false_positive(seeds: Seeds) -> N
             if outcome == "read":
                 rows.append(ok_op(i, i + 1, i, "read", total))
                 continue
-            done = [(i + 1, i, "ok", "add", amount if outcome == "ok" else None)] * (
-                outcome != "lost"
-            )
+            done = []
+            if outcome != "lost":
+                done.append((i + 1, i, "ok", "add", amount if outcome == "ok" else None))
             rows.append([*pending_op(i, i, "add", amount), *done])
-            total += amount * (outcome != "lost" or rng.random() < 0.5)
+            if outcome != "lost" or rng.random() < 0.5:
+                total += amount
         verdict = check(build_history(*rows), "counter").verdict
         assert verdict != Verdict.INVALID, rows
         if verdict == Verdict.VALID:

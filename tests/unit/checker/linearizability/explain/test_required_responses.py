@@ -225,9 +225,9 @@ def test_irrelevant_response_can_take_any_value(cases: Iterator[ExplainedHistory
         for at in (
             i for i, row in printed_rows(explained).items() if IRRELEVANT_RESPONSE_NOTE in row
         ):
-            for history in (
-                vary_response(explained, at) if explained.history.partner[at] >= 0 else ()
-            ):
+            if explained.history.partner[at] < 0:
+                continue
+            for history in vary_response(explained, at):
                 assert is_non_linearizable(explained.model, history), (
                     explained,
                     history.ops[history.partner[at]],

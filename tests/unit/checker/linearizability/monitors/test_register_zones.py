@@ -59,9 +59,8 @@ def generate_ops(rng: Random, ratios: OpRatios) -> tuple[RegisterColumns, int]:
     for rank in range(events):
         for turn in range(3):
             i = rng.randrange(count)
-            for j in range(count):
-                if turn == 2 and ret[j] == rank:
-                    i = j
+            if turn == 2 and rank in ret:  # This operation must take effect before it returns.
+                i = ret.index(rank)
             if is_done[i] or not call[i] < rank <= ret[i]:
                 continue
             is_done[i] = True
@@ -111,7 +110,7 @@ def check_prefix(ops: RegisterColumns, end: int) -> int:
     if kind != NO_VIOLATION:
         return seen
     outcome = place_failed_cas(columns, end, blocks)
-    return FOREVER if outcome == PLACED else -1 if outcome == GAVE_UP else end
+    return {PLACED: FOREVER, GAVE_UP: -1}.get(outcome, end)
 
 
 @pytest.mark.parametrize(
@@ -134,7 +133,10 @@ def test_zone_kernels_agree_with_brute_force_on_small_keys(ratios: OpRatios, see
             first_bad_rank = find_first_violation(ops.call, ops.ret, classes, table)
             end = rng.randint(events // 2, events)
             found = check_prefix(ops, end)
-            tally["valid" if found == FOREVER else "invalid" if found >= 0 else "undecided"] += 1
+            if found < 0:
+                tally["undecided"] += 1
+            else:
+                tally["valid" if found == FOREVER else "invalid"] += 1
             if found >= 0 and first_bad_rank != VALID and first_bad_rank <= end:
                 assert first_bad_rank <= found <= end, (ops, end)
             elif found >= 0:
