@@ -176,6 +176,7 @@ class LinearizabilityChecker(StagedChecker):
         except MalformedHistoryError as error:
             yield CheckResult.unknown(error.finding(history))
             return
+
         keys = encoded.keys
         ops_by_key = encoded.ops_by_key
         decider = _KeyDecider(model, ops_by_key, self.memory_limit, self.jobs, self.on_progress)
@@ -187,6 +188,7 @@ class LinearizabilityChecker(StagedChecker):
             yield replace(result, omitted=(Detail.COUNTEREXAMPLE,))
         with reserve_explanation_time(budget):
             deque(steps, maxlen=0)  # Decide the remaining keys.
+
         invalid = [i for i, verdict in verdicts.items() if not verdict.valid]
         if len(invalid) > 1:
             invalid.sort(key=lambda i: _violation_time(history, verdicts[i].op_id))
@@ -198,6 +200,7 @@ class LinearizabilityChecker(StagedChecker):
             "invalid_keys": [to_json_data(keys[i]) for i in invalid],
             "algorithms": count_sorted(verdict.algorithm for verdict in verdicts.values()),
         }
+
         if invalid and self.explain:
             invalid_keys = [(keys[i], ops_by_key[i], verdicts[i]) for i in invalid]
             budget = explanation_budget(budget, encoded.op_count)

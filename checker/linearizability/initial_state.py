@@ -63,13 +63,13 @@ class PrefilledModel(ModelWrapper):
         value = freeze(value)
         if name in COLLECTION_INIT_OPS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")
-        init_ops = (
-            [(SCALAR_INIT_OPS[name], value)]
-            if name in SCALAR_INIT_OPS
-            else [(COLLECTION_INIT_OPS[name], v) for v in value]
-        )
+        if name in SCALAR_INIT_OPS:
+            init_ops = [(SCALAR_INIT_OPS[name], value)]
+        else:
+            init_ops = [(COLLECTION_INIT_OPS[name], element) for element in value]
         if problem := find_invalid_op(model, [(f, argument, UNKNOWN) for f, argument in init_ops]):
-            raise ValueError(problem[1])
+            _, reason = problem
+            raise ValueError(reason)
         super().__init__(model, set(MODEL_MEMBERS) - {"specialize"})
         self._initial_state: Hashable = model.initial()
         for f, argument in init_ops:
@@ -116,13 +116,15 @@ def match_number_types(text: str, history: History) -> str:
     if history.columns is not None and all(type_ is int for type_, _ in missing):
         if float not in map(type, _iter_numbers(history.columns.objects)):
             return text
+
     replacements = {}
     for number in (number for op in history for number in _iter_numbers(op.value)):
         missing.discard((type(number), number))
         if not missing:
             return text
-        if (other := (int if type(number) is float else float, number)) in missing:
-            replacements[other] = number
+        other_type = int if type(number) is float else float
+        if (other_type, number) in missing:
+            replacements[other_type, number] = number
 
     def respell(item: Any) -> Any:
         if isinstance(item, dict):
@@ -178,13 +180,12 @@ def initial_value_hints(
         is_by_key = (
             name in REGISTER_MODELS and name not in MULTI_KEY_MODELS and f'"{op.key}":' in argument
         )
-        return (
-            ["to give each key a different initial value, use --model multi-kv"]
-            if is_by_key
-            else []
-        )
+        if is_by_key:
+            return ["to give each key a different initial value, use --model multi-kv"]
+        return []
     if end < 0 or history.ops[end].type != OK:
         return []
+
     earlier_ops = (history.ops[i] for i in reversed(range(anomalies[0].violating_op)))
     if any(
         earlier.type == OK
@@ -193,6 +194,7 @@ def initial_value_hints(
         for earlier in earlier_ops
     ):
         return []  # This avoids checking a long history again.
+
     prefix = History([history.ops[i] for i in range(end + 1)], is_timed=history.is_timed)
     initial = _guess_initial_value(prefix, name, op, history.ops[end].value)
     try:
@@ -222,7 +224,10 @@ def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any
     """
     if model_name in MULTI_KEY_MODELS:
         has_key = op.key is not UNSET and op.f != "txn"
-        micro_ops = [(op.f, op.key, observed)] if has_key else observed if op.f == "txn" else ()
+        if has_key:
+            micro_ops = [(op.f, op.key, observed)]
+        else:
+            micro_ops = observed if op.f == "txn" else []
         reads = {
             str(key): value for f, key, value in reversed(micro_ops or ()) if f in (*READ_OPS, "r")
         }
@@ -241,14 +246,18 @@ def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any
     ]
     if model_name in COLLECTION_INIT_OPS:
         inserted = {value_key(call.invoke.value) for call in calls}
-        elements = (
-            (observed or []) if op.f in READ_OPS else [op.value if observed is True else observed]
-        )
-        elements = elements if isinstance(elements, list) else []
-        return [
+        if op.f in READ_OPS:
+            elements = observed if isinstance(observed, list) else []
+        else:
+            elements = [op.value if observed is True else observed]
+        unexplained = [
             value for value in elements if value is not None and value_key(value) not in inserted
-        ] or None
-    acknowledged = [c.invoke.value for c in calls if c.completion and c.completion.type == OK]
+        ]
+        return unexplained or None
+
+    acknowledged = [
+        call.invoke.value for call in calls if call.completion and call.completion.type == OK
+    ]
     if model_name in STRING_MODEL_NAMES:
         return observed.removesuffix("".join(acknowledged)) if isinstance(observed, str) else None
     if (calls or model_name == "counter") and type(observed) is int:

@@ -146,7 +146,9 @@ class _PathSearch:
         stack = [self._moves(config)]
         seen = {config}
         base_limit = stall_limit = max(MIN_STALL_CONFIGS, len(scan.ops))
-        deepest = stalled = viable = 0
+        deepest = 0  # The furthest step since the last restart.
+        stalled = 0  # The configurations visited since that step was reached.
+        viable = 0  # The length of a prefix of `path` that can be completed.
         while config.step < len(scan.returns):
             if not stack or (len(seen) % CONFIGS_PER_SLICE == 1 and budget.exceeded_limit()):
                 return None
@@ -155,6 +157,7 @@ class _PathSearch:
                 stall_limit = base_limit if viable < len(path) else 2 * stall_limit
                 del path[viable:], stack[viable + 1 :]
                 deepest = stalled = 0
+
             move = next(stack[-1], None)
             if move is None:
                 del stack[-1], path[-1:]

@@ -126,6 +126,7 @@ def _encode(history: History, model: Model, is_split: bool, read_slack: int) -> 
     partitioned = partition.partition_by_key(
         coded.columns, semantics, _order_events(history, coded, model, is_split, read_slack)
     )
+
     objects = InternedObjects(coded.objects)
     keys = [_decode_key(code, objects) for code in partitioned.key_codes]
     raw_ops = OperationsByKey(partitioned.columns, names + failure_names, objects)
@@ -138,6 +139,7 @@ def _encode(history: History, model: Model, is_split: bool, read_slack: int) -> 
         ]
         keys = [key for key, key_ops in zip(keys, adapted, strict=True) if key_ops]
         ops_by_key = [key_ops for key_ops in adapted if key_ops]
+
     is_single_key = not is_split and not is_multi_key
     if partitioned.needs_validation or (
         is_single_key and len(set(raw_ops.classes.column(COL_KEY))) > 1
@@ -180,13 +182,16 @@ def _build_semantics(
     failure_names = []
     failure_ids = {}
     if getattr(model.interpret_failure, "__func__", None) is interpret_failed_cas:
-        names, failure_ids = [*names, "refused"], {"cas": len(names)}
+        failure_ids = {"cas": len(names)}
+        names.append("refused")
     elif model.overrides(Model.interpret_failure):
         failure_names = names
         failure_ids = {f: len(names) + i for f, i in name_ids.items()}
     op_info: list[int] = []
     for f in canonical:
-        string_count = 0 if f not in model.string_ops else 2 if f == "cas" else 1
+        string_count = 0
+        if f in model.string_ops:
+            string_count = 2 if f == "cas" else 1
         op_info += name_ids.get(f, -1), failure_ids.get(f, -1), _result_mode(model, f), string_count
     error_info = [  # A failure with no reason but an observed value is a failed comparison.
         int(reason in model.informative_errors)
@@ -206,13 +211,9 @@ def _result_mode(model: Model, f: str) -> int:
     """
     if f in model.ignored_result_ops:
         return op_semantics.RESULT_IGNORED
-    return (
-        op_semantics.RESULT_ANY
-        if f not in model.echo_ops
-        else op_semantics.ARG_PREDICTS_RESULT
-        if f in READ_OPS
-        else op_semantics.RESULT_ECHOES_ARG
-    )
+    if f not in model.echo_ops:
+        return op_semantics.RESULT_ANY
+    return op_semantics.ARG_PREDICTS_RESULT if f in READ_OPS else op_semantics.RESULT_ECHOES_ARG
 
 
 def _decode_classes(
@@ -270,7 +271,8 @@ def _order_events(
     if read_slack:
         is_read = [model.aliases.get(f, f) == "read" for f in coded.f_names]
         for line in times:
-            times[line] -= read_slack * (tie_rank[line] == 0 and is_read[lines.f[line]])
+            if lines.type[line] == TYPE_INVOKE and is_read[lines.f[line]]:
+                times[line] -= read_slack
     else:
         tie_rank |= dict.fromkeys(find_sequential_ties(_client_events(lines, times, is_split)), 1)
     return sorted(sorted(times, key=tie_rank.__getitem__), key=times.__getitem__)
@@ -311,7 +313,10 @@ def _validate_operations(
     """
     ops = history.ops
     partner = history.partner
-    op_ids = {op_id for key_ops in ops_by_key for op_id in key_ops.as_lists()[3]}
+    op_ids: set[int] = set()
+    for key_ops in ops_by_key:
+        *_, key_op_ids = key_ops.as_lists()
+        op_ids.update(key_op_ids)
     for op_id in history.invocation_indices:
         op = ops[op_id]
         completion = ops[max(op_id, partner[op_id])]
@@ -388,7 +393,9 @@ def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[in
     Returns its index and an error message, or None. A read invoked with `[key, nil]`, as in
     jepsen.independent, is also reported.
     """
-    for class_id, (f, value, result) in enumerate(op_classes if model.echo_ops else ()):
+    if not model.echo_ops:
+        return None
+    for class_id, (f, value, result) in enumerate(op_classes):
         if (
             f not in model.echo_ops
             or result is UNKNOWN

@@ -146,9 +146,9 @@ class OperationTable(Sequence[Operation]):
         size = bisect_right(self.columns[0], end_rank)
         call, ret, class_ids, op_id = (as_list(column[:size]) for column in self.columns)
         new_ids: dict[int, int] = {}
-        class_ids = [new_ids.setdefault(c, len(new_ids)) for c in class_ids]
+        class_ids = [new_ids.setdefault(class_id, len(new_ids)) for class_id in class_ids]
         ret = [rank if rank <= end_rank else FOREVER for rank in ret]
-        classes = [self.classes[c] for c in new_ids]
+        classes = [self.classes[class_id] for class_id in new_ids]
         event_count = max(0, min(self.event_count, end_rank + 1))
         table = OperationTable(call, ret, class_ids, op_id, classes, event_count=event_count)
         if self._ops is not None:
@@ -166,9 +166,10 @@ class OperationTable(Sequence[Operation]):
         id_iter = iter(distinct_ids)
         new_ids = [next(id_iter) if op_class else -1 for op_class in op_classes]
         call, ret, class_ids, op_id = self.columns
-        columns = [call, ret, [new_ids[c] for c in as_list(class_ids)], op_id]
+        class_ids = [new_ids[class_id] for class_id in as_list(class_ids)]
+        columns = [call, ret, class_ids, op_id]
         if -1 in new_ids:
-            keep = [c >= 0 for c in columns[2]]
+            keep = [class_id >= 0 for class_id in class_ids]
             columns = [list(compress(as_list(column), keep)) for column in columns]
         call, ret, class_ids, op_id = columns
         return OperationTable(call, ret, class_ids, op_id, classes, event_count=self.event_count)

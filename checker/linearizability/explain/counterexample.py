@@ -241,9 +241,11 @@ def fold_cas_chains(
         if len(chain) >= MIN_FOLDED_OPS:
             folds.append(FoldedChain(first.source, end, tuple(chain)))
     hidden = {op_id for fold in folds for op_id in fold.ops}
-    visible = [e for e in edges if e.source not in hidden and e.target not in hidden]
+    visible = [edge for edge in edges if edge.source not in hidden and edge.target not in hidden]
     fold_edges = [
-        DependencyEdge(f.source, f.target, "ww", f"{len(f.ops)} compare-and-sets in between")
-        for f in folds
+        DependencyEdge(
+            fold.source, fold.target, "ww", f"{len(fold.ops)} compare-and-sets in between"
+        )
+        for fold in folds
     ]
     return visible + fold_edges, folds

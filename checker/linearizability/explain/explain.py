@@ -109,6 +109,8 @@ def explain_key(
     model = as_model(model.specialize([op.f for op in ops]))
     ops = as_op_table(ops)
     end_rank = verdict.end_rank
+
+    # Try the specialized explanations first, and fall back on a search.
     explanation, counterexample = _explain_with_monitor(history, model, ops, end_rank)
     if explanation is None and type(model) is SetModel:
         explanation = _explain_with_projection(history, model, ops, verdict)
@@ -127,6 +129,7 @@ def explain_key(
     find_linearizations = partial(
         find_partial_linearizations, history, model, ops, end_rank, counterexample, budget
     )
+
     explanation = registers.blame_older_read(
         HeadlineContext(history, model, ops, explanation, last_op), last_op
     )
@@ -135,7 +138,8 @@ def explain_key(
     )
     anomaly = _build_anomaly(context, key, last_op)
     shown_ids = {op.op_id for op in explanation.ops} - explanation.optional_ids
-    shown_ids |= set() if explanation.failed_op_id is None else {explanation.failed_op_id}
+    if explanation.failed_op_id is not None:
+        shown_ids.add(explanation.failed_op_id)
     anomaly = add_required_responses(
         history,
         anomaly,
@@ -170,11 +174,12 @@ def _explain_with_monitor(
             None if no monitor finds the violation; the second is given only for registers.
     """
     monitor = registry.select_monitor(model, ops)
-    if not (
-        monitor
-        and (violation := registry.MONITORS[monitor].explain_violation(model, ops, end_rank))
-    ):
+    if not monitor:
         return None, None
+    violation = registry.MONITORS[monitor].explain_violation(model, ops, end_rank)
+    if not violation:
+        return None, None
+
     explanation = MONITOR_EXPLAINERS[monitor](history, violation, ops.op_returning_at(end_rank))
     counterexample = None
     value_by_id = {op.op_id: op.value for op in explanation.ops}
@@ -190,6 +195,7 @@ def _explain_with_monitor(
             counterexample = Counterexample(isolated_ops, [model.initial()])
     else:
         isolated_ops = [op for op in ops if op.op_id in value_by_id]
+
     recheck = registry.MONITORS[monitor].explain_violation(model, isolated_ops, end_rank)
     is_same_kind = bool(recheck) and recheck.kind == explanation.kind
     verified = (
@@ -269,10 +275,9 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     partner = history.partner
     index = history.op_index
     end_time = events[partner[last_op.op_id]].time
-    shown_ids = [
-        *(() if explanation.failed_op_id is None else (explanation.failed_op_id,)),
-        *(op.op_id for op in explanation.ops),
-    ]
+    shown_ids = [op.op_id for op in explanation.ops]
+    if explanation.failed_op_id is not None:
+        shown_ids.insert(0, explanation.failed_op_id)
     start_time = min(events[op_id].time for op_id in (*shown_ids, last_op.op_id))
     times = history.times  # Unlike `events`, this decodes no lines of a long history.
     overlapping = [
@@ -281,9 +286,9 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         if (op.ret == FOREVER or times[partner[op.op_id]] >= start_time)
         and times[op.op_id] <= end_time
     ]
-    nearby = sorted(overlapping, key=lambda op: abs(times[op.op_id] - times[last_op.op_id]))[
-        :MAX_WINDOW_OPS
-    ]
+    overlapping.sort(key=lambda op: abs(times[op.op_id] - times[last_op.op_id]))
+    nearby = overlapping[:MAX_WINDOW_OPS]
+
     edges, folds = fold_cas_chains(explanation.edges, last_op.op_id)
     hidden = {op_id for fold in folds for op_id in fold.ops}
     optional = explanation.optional_ids
@@ -318,7 +323,8 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         start_states=explanation.start_states,
         violation_label="saw the older value" if explanation.newer_op else "",
         folded_chains=tuple(
-            FoldedChain(index(f.source), index(f.target), tuple(map(index, f.ops))) for f in folds
+            FoldedChain(index(fold.source), index(fold.target), tuple(map(index, fold.ops)))
+            for fold in folds
         ),
         optional_ops=tuple(index(op.op_id) for op in explanation.ops if op.op_id in optional),
         omitted_op_count=explanation.omitted_count,

@@ -73,6 +73,7 @@ def explain_search_violation(
         last_op,
         budget,
     )
+
     duplicate = generic.find_duplicate_result(model, prefix, last_op)
     related_op = duplicate or generic.find_source_txn(model, prefix, example, last_op)
     edges = () if duplicate else generic.source_edges(model, example, related_op, last_op)
@@ -83,6 +84,7 @@ def explain_search_violation(
         example = _counterexample_from_ids(cuts, required_ids, () if duplicate else example.ops)
     elif related_op is not None and related_op.op_id not in {op.op_id for op in example.ops}:
         example = replace(example, ops=sorted([*example.ops, related_op], key=lambda op: op.op_id))
+
     explanation = generic.explain_counterexample(
         history, model, prefix, example, last_op, related_op, states
     )
@@ -186,9 +188,12 @@ def find_possible_states(
     )
     if states is None or len(states) > MAX_PROBED_STATES:
         return []
+
     checker = BoundedChecker(budget, MAX_PROBE_WORK)
     possible_states = []
-    for state in (state for state in states if state is not UNCHOSEN_STATE):
+    for state in states:
+        if state is UNCHOSEN_STATE:
+            continue
         probe = Operation(
             PROBE_OP, value_key(state), None, last_op.call, last_op.ret, last_op.op_id
         )

@@ -132,7 +132,9 @@ class _OptionalOpPruner:
         grouped_ids = {op.op_id for _, writers in groups for op in writers}
         visible = [op for op in ops if op.op_id not in grouped_ids]
         for observer in visible:  # The list grows during iteration.
-            for state, writers in groups if _op_kind(self._model, observer) != BLIND else ():
+            if _op_kind(self._model, observer) == BLIND:
+                continue
+            for state, writers in groups:
                 if writers and self._is_legal_in(observer, state):
                     while writers and writers[-1].call < observer.ret:
                         visible.append(writers.pop())
@@ -161,11 +163,10 @@ class _OptionalOpPruner:
             for op, class_id in zip(writers, classify_ops(writers)[1], strict=True):
                 if blind_count + count_by_class[class_id] >= max_uses:
                     surplus_ids.add(op.op_id)
-                elif _op_kind(model, op) == BLIND:
-                    if not op.is_certain:
+                elif not op.is_certain:
+                    if _op_kind(model, op) == BLIND:
                         blind_count += 1
-                else:
-                    if not op.is_certain:
+                    else:
                         count_by_class[class_id] += 1
         return [op for op in ops if op.op_id not in surplus_ids]
 

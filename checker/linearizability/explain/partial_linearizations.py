@@ -96,6 +96,7 @@ def find_partial_linearizations(
             return linearizations
     if count > MAX_OPS:
         return linearizations
+
     full_prefix = Counterexample(list(take_prefix(ops[:count], end_rank)), [model.initial()])
     extra = _PartialLinearizationSearch(
         model,
@@ -105,14 +106,12 @@ def find_partial_linearizations(
     ).find_longest(history)
     known_steps = {partial.steps for partial in linearizations}
     extra = extra[: 1 if linearizations else MAX_LINEARIZATIONS]
-    return (
-        *linearizations,
-        *(
-            replace(candidate, covers_full_prefix=True)
-            for candidate in extra
-            if candidate.steps not in known_steps
-        ),
-    )
+    new = [
+        replace(candidate, covers_full_prefix=True)
+        for candidate in extra
+        if candidate.steps not in known_steps
+    ]
+    return (*linearizations, *new)
 
 
 def _count_updates(model: Model, ops: Sequence[Operation]) -> int:
@@ -158,6 +157,7 @@ class _PartialLinearizationSearch:
             if not (found := self._find_dead_ends(start)):
                 return ()
             dead_ends += found
+
         distinct: dict[Hashable, StuckOrder] = {}
         for goal, order in sorted(
             dead_ends, key=lambda dead_end: (-dead_end[0].ret, _order_length(dead_end[1]))
@@ -301,6 +301,7 @@ class _PartialLinearizationSearch:
             LinearizationStep(history.op_index(order.op.op_id), *change)
             for order, change in changes
         )
+
         at_end = [
             IllegalNextOp(history.op_index(op.op_id), reason, len(steps))
             for op, reason in self._explain_next_ops(goal, order)
@@ -336,10 +337,13 @@ class _PartialLinearizationSearch:
             if op.call < goal.ret and op is not goal
         ]
         outcomes = [(op, self._step(state, op)) for op in others]
-        for op in (goal, *(op for op, next_state in outcomes if next_state is None)):
-            yield op, describe_illegal_op(model, state, op)
-        for op, next_state in (pair for pair in outcomes if pair[1] is not None):
-            yield op, describe_dead_end(model, state, next_state)
+        yield goal, describe_illegal_op(model, state, goal)
+        for op, next_state in outcomes:
+            if next_state is None:
+                yield op, describe_illegal_op(model, state, op)
+        for op, next_state in outcomes:
+            if next_state is not None:
+                yield op, describe_dead_end(model, state, next_state)
 
     def _earlier_illegal_positions(
         self, goal: Operation, orders: Sequence[LinearizationPath]

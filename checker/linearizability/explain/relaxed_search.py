@@ -87,8 +87,9 @@ class RelaxedSearch:
         Raises:
             RelaxedSearchLimitError: If there are too many configurations or states.
         """
-        kept, free_updates = sorted(kept, key=_call_rank), self._group_free_updates(kept)
-        required_mask = sum(op.is_certain << i for i, op in enumerate(kept))
+        free_updates = self._group_free_updates(kept)
+        kept = sorted(kept, key=_call_rank)
+        required_mask = sum(1 << i for i, op in enumerate(kept) if op.is_certain)
         indeterminate_bits = [1 << i for i, op in enumerate(kept) if not op.is_certain]
         # This bound holds if each update leads to a single state.
         max_states = len(self.cut.start_states) + len(free_updates) + len(kept)
@@ -177,14 +178,14 @@ class RelaxedSearch:
         The next operation comes from `kept` or from `free_updates`. An operation in `kept` can be
         used only once. `free_updates` has groups of equal updates, which can be used repeatedly.
         """
-        # The first return of a pending kept operation.
         time = node.earliest_rank
-        deadline = FOREVER
+        deadline = FOREVER  # The first return of a pending kept operation.
         ready = []
         pending_mask = ~node.done_mask
-        while (i := (pending_mask & -pending_mask).bit_length() - 1) < len(kept) and kept[
-            i
-        ].call < deadline:
+        while True:
+            i = (pending_mask & -pending_mask).bit_length() - 1  # The lowest set bit.
+            if i >= len(kept) or kept[i].call >= deadline:
+                break
             ready.append((1 << i, kept[i]))
             deadline = min(deadline, kept[i].ret)
             pending_mask = pending_mask & (pending_mask - 1)
@@ -203,9 +204,10 @@ class RelaxedSearch:
         for same_class in free_updates:
             if (next_state := self._step(node.state, same_class[0])) in (-1, node.state):
                 continue
-            called = bisect_right(same_class, time, key=_call_rank)
-            # Pending now, or the next one.
-            first = called - (called > 0 and same_class[called - 1].ret > time)
+            # Use an update that is pending now, or else the next one to be called.
+            first = bisect_right(same_class, time, key=_call_rank)
+            if first > 0 and same_class[first - 1].ret > time:
+                first -= 1
             if first < len(same_class) and (op := same_class[first]).call < deadline:
                 nodes.append(
                     LinearizationPath(next_state, node.done_mask, op, node, max(time, op.call))
@@ -225,9 +227,9 @@ class RelaxedSearch:
         kept_ids = {op.op_id for op in kept}
         use_counts = Counter(node.op.op_id for node in nodes)
         # For each position, the earliest return among the later steps.
-        deadlines = list(accumulate((node.op.ret for node in nodes[:0:-1]), min, initial=FOREVER))[
-            ::-1
-        ]
+        returns_backward = (node.op.ret for node in reversed(nodes[1:]))
+        deadlines = list(accumulate(returns_backward, min, initial=FOREVER))
+        deadlines.reverse()
 
         def can_insert(op: Operation) -> bool:
             return any(

@@ -116,6 +116,7 @@ class ResponseMinimizer:
         others = completed.difference(shown_ids)
         if self._prefix_length > SHORT_HISTORY_OPS and (ids := self._prove_stale_read(completed)):
             return {*shown_ids, *ids}
+
         if others.intersection(likely_ids) and self._is_sufficient({*shown_ids, *likely_ids}):
             others.intersection_update(likely_ids)
         elif (
@@ -130,6 +131,7 @@ class ResponseMinimizer:
             others &= suspects
         elif self._prefix_length * MIN_BISECTION_RECHECKS > MAX_RECHECK_WORK and likely_ids:
             return {*shown_ids, *others}
+
         candidates = sorted(others, key=lambda op_id: (op_id in likely_ids, op_id))
         kept_ids = minimize_subset(
             candidates, lambda subset: self._is_sufficient({*shown_ids, *subset}), MAX_LISTED_OPS
@@ -172,6 +174,7 @@ class ResponseMinimizer:
             and self._model.step(self._model.initial(), "read", None, read.result) is None
         ):
             return None  # The value was never written.
+
         last_return = max((op.ret for op in writers), default=-1)
         overwrites = [
             op for op in ops if op.f == "write" and last_return < op.call and op.ret < read.call
@@ -303,12 +306,19 @@ def _rerank(ops: list[Operation]) -> list[Operation]:
 
     A call that had the same number as a return is placed after it.
     """
-    events = [(op.call, 1, op.op_id) for op in ops]
-    events += [(op.ret, 0, op.op_id) for op in ops if op.is_certain]
-    rank = {event[1:]: i for i, event in enumerate(sorted(events))}
+    # Each event is `(old rank, is a call, operation ID)`.
+    events = [(op.call, True, op.op_id) for op in ops]
+    events += [(op.ret, False, op.op_id) for op in ops if op.is_certain]
+    calls: dict[int, int] = {}
+    returns: dict[int, int] = {}
+    for rank, (_, is_call, op_id) in enumerate(sorted(events)):
+        if is_call:
+            calls[op_id] = rank
+        else:
+            returns[op_id] = rank
     ranked = (
         Operation(
-            op.f, op.value, op.result, rank[1, op.op_id], rank.get((0, op.op_id), FOREVER), op.op_id
+            op.f, op.value, op.result, calls[op.op_id], returns.get(op.op_id, FOREVER), op.op_id
         )
         for op in ops
     )
@@ -367,29 +377,22 @@ def _find_non_echo_increment(
             the counterexample's increments are in transactions.
     """
     increment_ops = set(model.increment_ops).difference(model.ignored_result_ops)
+    if not increment_ops:
+        return set()
 
     def increment_echoes(op_ids: Iterable[int]) -> Iterator[tuple[int, bool]]:
-        for op_id, outcome, f, amount, result in iter_single_key_ops(
-            history, op_ids if increment_ops else ()
-        ):
+        for op_id, outcome, f, amount, result in iter_single_key_ops(history, op_ids):
             if f in increment_ops and outcome == OK and result is not None:
                 yield op_id, result == amount
 
     required_echoes = list(increment_echoes(required_ids))
-    if not all(is_echo for _, is_echo in required_echoes) or all(
-        history.ops[op_id].f == "txn" for op_id, _ in required_echoes
-    ):
-        return set()
-    return set(
-        islice(
-            (
-                op_id
-                for op_id, is_echo in increment_echoes(history.invocation_indices)
-                if not is_echo
-            ),
-            1,
-        )
-    )
+    is_ambiguous = all(is_echo for _, is_echo in required_echoes)
+    has_only_txns = all(history.ops[op_id].f == "txn" for op_id, _ in required_echoes)
+    if is_ambiguous and not has_only_txns:
+        for op_id, is_echo in increment_echoes(history.invocation_indices):
+            if not is_echo:
+                return {op_id}
+    return set()
 
 
 def describe_hidden_results(

@@ -34,7 +34,7 @@ def is_nonlinearizable(
     ops = sorted(ops, key=lambda op: op.call)
 
     def to_mask(flags: Iterable[bool]) -> int:
-        return sum(flag << i for i, flag in enumerate(flags))
+        return sum(1 << i for i, flag in enumerate(flags) if flag)
 
     required = to_mask(op.is_certain and op.op_id not in optional_ids for op in ops)
     predecessors = [required & to_mask(other.ret < op.call for other in ops) for op in ops]
@@ -51,12 +51,14 @@ def is_nonlinearizable(
         if len(seen) > MAX_CONFIGURATIONS:
             return None
         pending = ~done  # Operations are sorted by call, so if one must wait, all later ones must.
-        while (i := (pending & -pending).bit_length() - 1) < len(ops) and not predecessors[
-            i
-        ] & ~done:
+        while True:
+            i = (pending & -pending).bit_length() - 1  # The lowest set bit.
+            if i >= len(ops) or predecessors[i] & ~done:
+                break
             op = ops[i]
             pending = pending & (pending - 1)
             if not successors[i] & done:
                 next_state = model.step(state, op.f, op.value, op.result)
-                stack += [] if next_state is None else [(done | 1 << i, next_state)]
+                if next_state is not None:
+                    stack.append((done | 1 << i, next_state))
     return True

@@ -86,12 +86,20 @@ class WindowedFinder:
         return self._cuts.drop_irrelevant(example, example.optional_ids)
 
     def _cut_windows(self, kept: Sequence[Operation]) -> Counterexample:
+        """Return `kept`, and the operations that may affect the result of each kept operation.
+
+        An operation's window extends from the latest call of its kept predecessors to its return.
+        """
         ops = list(kept)
-        for op in (op for op in kept if op.is_certain and not self._is_blind(op)):
+        for op in kept:
+            if not op.is_certain or self._is_blind(op):
+                continue
             start = max((other.call for other in kept if other.ret < op.call), default=-1)
             if (start, op.ret) not in self._ops_by_window:
                 later = self._cuts.by_return[: self._cuts.count_unreturned(start)]
-                self._ops_by_window[start, op.ret] = [it for it in later if it.call < op.ret]
+                self._ops_by_window[start, op.ret] = [
+                    other for other in later if other.call < op.ret
+                ]
             ops += self._ops_by_window[start, op.ret]
         ops = sorted(_deduplicate(ops), key=lambda op: op.call)
         return Counterexample(ops, [self._model.initial()])
@@ -104,7 +112,10 @@ class WindowedFinder:
         relevant = self.build_candidate(kept).ops
         relevant_ids = {op.op_id for op in relevant}
         neighbors = (
-            it for op in kept if op.is_certain for it in self._get_predecessors(op)[:NEIGHBOR_COUNT]
+            neighbor
+            for op in kept
+            if op.is_certain
+            for neighbor in self._get_predecessors(op)[:NEIGHBOR_COUNT]
         )
         cut = replace(cut, ops=_deduplicate([*cut.ops, *neighbors]))
         search = RelaxedSearch(self._model, cut, self._cuts.is_observer, relevant)
@@ -183,7 +194,8 @@ class WindowedFinder:
             ]
             if others:
                 consumed_at = op.ret
-                yield from (op, max(others, key=lambda it: (self._is_blind(it), it.call)))
+                yield op
+                yield max(others, key=lambda other: (self._is_blind(other), other.call))
             elif since < 0 and not values_equal(state, self._model.initial()):
                 consumed_at = op.ret
                 yield op

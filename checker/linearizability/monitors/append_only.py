@@ -169,6 +169,7 @@ def _build_list_chain(invoked: Sequence[Operation], end: int) -> StateChain | Co
         if longest[: len(elements)] != elements:
             return Contradiction(DIVERGENT_READS, (reads[0], read))
         readers.setdefault(len(elements), []).append(read)
+
     appends: list[Operation] = []
     for i, element in enumerate(longest):
         if element in unread_appends:

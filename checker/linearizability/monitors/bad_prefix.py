@@ -52,26 +52,36 @@ def find_shortest_bad_prefix(
     low = 0
     middle = 0
     high = len(ends) - 1
-    # A step of 0 means bisect.
     probe = WHOLE_HISTORY
-    step = 0
+    step = 0  # The distance to gallop backward, or 0 to bisect.
     hint = range(0)
     while True:
         outcome = check_prefix(probe)
         outcome = (yield from outcome) if isinstance(outcome, Generator) else outcome
-        end, hint = (probe, outcome) if isinstance(outcome, range) else (outcome, hint)
+        if isinstance(outcome, range):
+            hint = outcome
+            end: int | None = probe
+        else:
+            end = outcome
         if end == UNDECIDED or (end is None and probe == WHOLE_HISTORY):
             return end
+
         if end is None:
             low = middle + 1
-            step = int(step > 1)
+            step = 1 if step > 1 else 0
         else:
             high = min(high, bisect_left(ends, end))
-            step = 2 * step or int(end < probe)
+            if step:
+                step *= 2
+            elif end < probe:
+                step = 1
         if low == high:
             return ends[high]
         yield
-        middle = max((low + high) // 2, high - step if step else 0)
+
+        middle = (low + high) // 2
+        if step:
+            middle = max(middle, high - step)
         if hint:
             middle = next(
                 (index for index in (hint.stop, hint.start - 1) if low <= index < high), middle

@@ -207,7 +207,8 @@ class _CollectionPrefix:
             elif (assignment := self._assign_takes(deadlines)) is not None:
                 if (conflict := self._check_assignment(assignment)) is None:
                     return None
-                self._conflicts.append(conflict := self._minimize(conflict))
+                conflict = self._minimize(conflict)
+                self._conflicts.append(conflict)
                 stack.append(self._candidate_deadlines(conflict, deadlines))
                 yield
         return self._conflicts[0]
@@ -289,9 +290,8 @@ class _CollectionPrefix:
         ]
         for candidates in (resolving, relaxing):
             candidates.sort(key=lambda candidate: (-candidate[1], candidate[0].index))
-        for element, deadline in dict.fromkeys(
-            resolving + relaxing if len(relaxing) > 1 else resolving
-        ):
+        choices = resolving + relaxing if len(relaxing) > 1 else resolving
+        for element, deadline in dict.fromkeys(choices):
             yield {**deadlines, element: deadline}
 
     def _resolving_deadline(self, conflict: IntervalConflict, interval: PresenceInterval) -> int:
@@ -335,18 +335,20 @@ class _CollectionPrefix:
 
     def to_violation(self, conflict: IntervalConflict) -> CollectionViolation:
         """Convert a conflict from `check` to a violation with all its supporting operations."""
-        conflict = conflict if self._conflicts else self._minimize(conflict)
-        indeterminate = (
-            self.indeterminate_takes
-            if self._conflicts and self._untaken_intervals(conflict)
-            else []
-        )
+        if not self._conflicts:
+            conflict = self._minimize(conflict)
+        indeterminate: Sequence[Operation] = []
+        supporting = [conflict]
+        if self._conflicts and self.indeterminate_takes and self._untaken_intervals(conflict):
+            # The proof must rule out every assignment of values to the indeterminate removals.
+            indeterminate = self.indeterminate_takes
+            supporting = self._conflicts
+
         ops = list(indeterminate)
-        for tried in self._conflicts if indeterminate else [conflict]:
-            ops += [
-                *tried.empty_takes,
-                *(op for interval in tried.intervals for op in self._put_and_take(interval) if op),
-            ]
+        for tried in supporting:
+            ops += tried.empty_takes
+            for interval in tried.intervals:
+                ops += [op for op in self._put_and_take(interval) if op]
         by_call = sorted({op.op_id: op for op in ops}.values(), key=lambda op: op.call)
         pairs = tuple(map(self._put_and_take, conflict.intervals))
         offending_op = conflict.empty_takes[0] if conflict.empty_takes else pairs[0].take

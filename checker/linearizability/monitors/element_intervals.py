@@ -116,7 +116,8 @@ def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
             element = elements.setdefault(value_key(op.result), ElementOps(len(elements)))
             element.first_take_call = min(element.first_take_call, op.call)
             if op.ret < element.take.ret:
-                element.take, element.second_take = op, element.take
+                element.second_take = element.take
+                element.take = op
             elif op.ret < element.second_take.ret:
                 element.second_take = op
     return CollectionOps(list(elements.values()), empty_takes, indeterminate_takes)
@@ -198,15 +199,15 @@ def check_empty_takes(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
     """Find a dequeue or pop that reported "empty" although some value was present throughout."""
+    if not empty_takes:
+        return None
     occupied = IntervalUnion()
-    for interval in intervals if empty_takes else ():
+    for interval in intervals:
         occupied.add(interval.put_ret, interval.take_call)
     empty = occupied.first_covered(empty_takes)
-    return (
-        IntervalConflict(NOT_EMPTY, minimal_cover(intervals, empty.call, empty.ret), (empty,))
-        if empty
-        else None
-    )
+    if not empty:
+        return None
+    return IntervalConflict(NOT_EMPTY, minimal_cover(intervals, empty.call, empty.ret), (empty,))
 
 
 def minimal_cover(

@@ -69,8 +69,9 @@ def find_conflict(
     for _, group in groupby(by_priority, key=itemgetter(0)):
         prior_count = len(narrowed)
         for _, interval in group:
-            take_call = occupied.span_containing(interval.take_call)[1]
-            take_ret = occupied.span_containing(interval.take_ret)[0]
+            # The value cannot be removed while one that takes priority is certainly present.
+            _, take_call = occupied.span_containing(interval.take_call)
+            take_ret, _ = occupied.span_containing(interval.take_ret)
             if take_call >= take_ret:
                 covering = _covering_intervals(
                     narrowed[:prior_count], originals, interval.take_call, interval.take_ret

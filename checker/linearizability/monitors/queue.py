@@ -66,8 +66,12 @@ def find_conflict(
     min_take_ret = list(
         accumulate([interval.take_ret for interval in reversed(by_put)], min, initial=FOREVER)
     )[::-1]
-    for a in intervals:
-        if min_take_ret[bisect_right(put_calls, a.put_ret)] < a.take_call:
-            b = next(b for b in intervals if a.put_ret < b.put_call and b.take_ret < a.take_call)
-            return IntervalConflict(OUT_OF_ORDER, [b, a])
+    for skipped in intervals:
+        if min_take_ret[bisect_right(put_calls, skipped.put_ret)] < skipped.take_call:
+            overtaker = next(
+                overtaker
+                for overtaker in intervals
+                if skipped.put_ret < overtaker.put_call and overtaker.take_ret < skipped.take_call
+            )
+            return IntervalConflict(OUT_OF_ORDER, [overtaker, skipped])
     return check_empty_takes(intervals, empty_takes)

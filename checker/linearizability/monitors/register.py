@@ -218,7 +218,7 @@ class _RegisterPrefix:
         The constructor has already run that check (`check_zones`). Returns None if the check found
         no violation.
         """
-        kind, _, a, b = self._violation
+        kind, _, a, b = self._violation  # register_zones.py defines `a` and `b` for each kind.
         if kind == register_zones.IMPOSSIBLE_CAS_FAILURE:
             return RegisterConflict(IMPOSSIBLE_CAS_FAILURE, (a,))
         if kind == register_zones.PHANTOM:
@@ -318,7 +318,9 @@ class _RegisterPrefix:
         """
         state = self._blocks.state
         block = self._blocks.block
-        value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
+        value = next(
+            new for new in self._new if new >= 0 and block[new] < 0 and state[new] == NEEDED
+        )
         i = self._writer[value]
         path = []
         while i not in path:
@@ -349,14 +351,16 @@ class _RegisterPrefix:
         )
         first = self._simplest_edge(early_a, late_b)
         second = self._simplest_edge(early_b, late_a)
+
+        # Each block has the source of one edge and the target of the other.
         involved: dict[int, None] = {}
         for i, j in ((first[0], second[1]), (second[0], first[1])):
-            ends = [x for x in (i, j) if x >= 0]
+            ends = [op for op in (i, j) if op >= 0]
             value_a = self._op_value(ends[0])
             value_b = self._op_value(ends[-1])
             cas_path = self._cas_path(value_a, value_b) or self._cas_path(value_b, value_a)
             involved |= {
-                x: None for x in (*map(self._value_writer, ends), *ends, *cas_path) if x >= 0
+                op: None for op in (*map(self._value_writer, ends), *ends, *cas_path) if op >= 0
             }
         return RegisterConflict(
             ORDER_BETWEEN_BLOCKS, tuple(involved), first, second, self._pending_witnesses(involved)
@@ -545,13 +549,21 @@ def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int
     `writer` maps each value ID to the index of the operation that wrote the value.
     """
     values = conflict.values
+    if not conflict.second_edge:
+        return -1
+    # An edge is `(source, target)`, and the source -1 is the initial value.
+    if conflict.first_edge[0] < 0:
+        target = conflict.second_edge[1]
+    elif conflict.second_edge[0] < 0:
+        target = conflict.first_edge[1]
+    else:
+        return -1
+
+    value = values.new[target] if values.new[target] >= 0 else values.old[target]
     last = -1
-    if conflict.second_edge and min(conflict.first_edge[0], conflict.second_edge[0]) < 0:
-        i = (conflict.second_edge if conflict.first_edge[0] < 0 else conflict.first_edge)[1]
-        value = values.new[i] if values.new[i] >= 0 else values.old[i]
-        while value in writer and values.kind[writer[value]] == CAS:
-            last = writer[value]
-            value = values.old[last]
+    while value in writer and values.kind[writer[value]] == CAS:
+        last = writer[value]
+        value = values.old[last]
     return last
 
 
@@ -575,7 +587,9 @@ def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
 
     kept = minimize_subset(conflict.indices, lambda subset: check_subset(subset) is not None)
     smaller = check_subset(kept) if kept != conflict.indices else None
-    return (grounded and smaller and _add_source_writes(smaller)) or smaller or conflict
+    if smaller and grounded:
+        return _add_source_writes(smaller) or smaller
+    return smaller or conflict
 
 
 def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:

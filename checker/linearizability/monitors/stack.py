@@ -59,20 +59,24 @@ def find_conflict(
     put_rets = [interval.put_ret for interval in definite]
     remaining = _MaxSegmentTree([interval.take_call for interval in definite])
     not_called = sorted(range(len(definite)), key=lambda i: -definite[i].put_call)
-    called: list[int] = []  # remaining values that can be pushed before s
-    for first, s in enumerate(put_rets):
-        while not_called and definite[not_called[-1]].put_call < s:
+    called: list[int] = []  # remaining values that can be pushed before `start`
+    for first, start in enumerate(put_rets):
+        while not_called and definite[not_called[-1]].put_call < start:
             called.append(not_called.pop())
         while first in remaining:
-            f = definite[first].take_call
+            # Extend the cluster of values whose certain presence overlaps. It spans from `start` to
+            # `finish`, which are s and f in the module docstring.
+            finish = definite[first].take_call
             last = first + 1
-            while (further := bisect_left(put_rets, f, last)) > last:
-                f = max(f, remaining.range_max(last, further))
+            while (further := bisect_left(put_rets, finish, last)) > last:
+                finish = max(finish, remaining.range_max(last, further))
                 last = further
-            wrapping = [i for i in called if i < last and definite[i].take_ret > f]
+
+            # One value must be at the bottom of the stack for the whole cluster.
+            wrapping = [i for i in called if i < last and definite[i].take_ret > finish]
             if not wrapping:
                 cluster = [definite[i] for i in range(first, last) if i in remaining]
-                return IntervalConflict(OUT_OF_ORDER, minimal_cover(cluster, s + 1, f - 1))
+                return IntervalConflict(OUT_OF_ORDER, minimal_cover(cluster, start + 1, finish - 1))
             for i in wrapping:
                 called.remove(i)
                 remaining.remove(i)

@@ -86,7 +86,9 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
     def check_prefix(end: int) -> int | None:
         violation = _check_prefix(model, ops, end)
-        return UNDECIDED if violation is INCONCLUSIVE else None if violation is None else end
+        if violation is INCONCLUSIVE:
+            return UNDECIDED
+        return None if violation is None else end
 
     return find_shortest_bad_prefix(check_prefix, return_ranks(ops))
 
@@ -211,6 +213,7 @@ class _VersionChain:
                 fits = version not in values or values_equal(values[version], op.written_value)
                 if fits and op.call <= deadlines.get(version, -1):
                     writers.setdefault(version, op)
+
         gaps = sorted(deadlines.keys() - writers.keys())
         for version in (gap for gap in gaps if gap in values):
             writes = self._pending_writes.get(value_key(values[version]), [])
@@ -218,6 +221,7 @@ class _VersionChain:
             if not in_time:
                 return Contradiction(PHANTOM, (self._value_sources[version],), version)
             writers[version] = writes.pop(in_time - 1)
+
         self._unused_writes = sorted(
             (op for group in self._pending_writes.values() for op in group), key=lambda op: -op.call
         )
@@ -246,6 +250,7 @@ class _VersionChain:
                 break
             if version >= top and not self._extend_chain(version + 1):
                 return self._spurious_failure(version, starts[-1])
+
             readers = chain.readers.get(version, ())
             last_call = max(
                 last_call, chain.writers[version + 1].call, *(op.call for op in readers)
@@ -261,7 +266,7 @@ class _VersionChain:
             if not next_starts:
                 return self._spurious_failure(version, starts[-1])
             starts = sorted(next_starts)
-            version = version + 1
+            version += 1
         return None
 
     def _extend_chain(self, version: int) -> bool:

@@ -173,11 +173,11 @@ class EventScan:
         count = len(op_classes)
         has_completed = [0] * count
         has_indeterminate = [0] * count
-        for op, c in zip(ops, class_of, strict=True):
+        for op, class_id in zip(ops, class_of, strict=True):
             if op.is_certain:
-                has_completed[c] = 1
-            elif table.kinds[c] != OBSERVER:
-                has_indeterminate[c] = 1
+                has_completed[class_id] = 1
+            elif table.kinds[class_id] != OBSERVER:
+                has_indeterminate[class_id] = 1
         if prune and any(has_indeterminate):
             drop_unobservable(
                 table.kinds,
@@ -187,6 +187,7 @@ class EventScan:
                 has_indeterminate,
                 [0] * count,
             )
+
         kept = [i for i, op in enumerate(ops) if op.is_certain or has_indeterminate[class_of[i]]]
         self.ops = [ops[i] for i in kept]
         self.class_of = [class_of[i] for i in kept]
@@ -270,26 +271,31 @@ class EventScan:
         previous_ret = self.ops[self.returns[k - 1]].ret if k else -1
         observers: list[tuple[int, int]] = []
         new_observers: list[tuple[int, int]] = []
-        groups: tuple[dict[int, list[int]], dict[int, list[int]]] = ({}, {})
+        # The bits of the open operations, by class.
+        update_groups: dict[int, list[int]] = {}
+        blind_groups: dict[int, list[int]] = {}
         blind_mask = 0
         for i in self._open_by_step[k]:
-            c = class_of[i]
+            class_id = class_of[i]
             bit = bits[i]
-            kind = kinds[c]
+            kind = kinds[class_id]
             if kind == OBSERVER:
-                observers.append((bit, c))
+                observers.append((bit, class_id))
                 if self.ops[i].call > previous_ret:
-                    new_observers.append((bit, c))
+                    new_observers.append((bit, class_id))
                 continue
             if kind == BLIND:
                 blind_mask |= bit
-            groups[kind == BLIND].setdefault(c, []).append(bit)
+            groups = blind_groups if kind == BLIND else update_groups
+            groups.setdefault(class_id, []).append(bit)
         for i in self.indeterminate[: self._indeterminate_counts[k]]:
-            c = class_of[i]
-            groups[kinds[c] == BLIND].setdefault(c, []).append(bits[i])
+            class_id = class_of[i]
+            groups = blind_groups if kinds[class_id] == BLIND else update_groups
+            groups.setdefault(class_id, []).append(bits[i])
+
         updates, blind = (
-            tuple(OpenOpGroup(c, tuple(members)) for c, members in group.items())
-            for group in groups
+            tuple(OpenOpGroup(class_id, tuple(members)) for class_id, members in group.items())
+            for group in (update_groups, blind_groups)
         )
         returning = self.returns[k]
         return StepView(
@@ -339,20 +345,28 @@ def drop_unobservable(
     is_changed = True
     while is_changed:
         is_changed = False
-        count = indeterminate_count = 0
-        for c in range(len(kinds)):
-            has_indeterminate[c] = has_indeterminate[c] != 0 and kinds[c] != OBSERVER
-            indeterminate_count += has_indeterminate[c]
-            if kinds[c] != BLIND and (has_completed[c] or has_indeterminate[c]):
-                sensitive_classes[count] = c
-                count += 1
-        if indeterminate_count * count > MAX_CLASS_PAIRS:
+        sensitive_count = indeterminate_count = 0
+        for class_id in range(len(kinds)):
+            has_indeterminate[class_id] = (
+                has_indeterminate[class_id] != 0 and kinds[class_id] != OBSERVER
+            )
+            indeterminate_count += has_indeterminate[class_id]
+            if kinds[class_id] != BLIND and (
+                has_completed[class_id] or has_indeterminate[class_id]
+            ):
+                sensitive_classes[sensitive_count] = class_id
+                sensitive_count += 1
+        if indeterminate_count * sensitive_count > MAX_CLASS_PAIRS:
             return
-        for c in range(len(kinds)):
-            if has_indeterminate[c] and target_states[c] != ILLEGAL:
-                t = 0
-                while t < count and table[target_states[c], sensitive_classes[t]] == ILLEGAL:
-                    t += 1
-                if t == count:
-                    has_indeterminate[c] = 0
+
+        for class_id in range(len(kinds)):
+            if has_indeterminate[class_id] and target_states[class_id] != ILLEGAL:
+                illegal_count = 0
+                while (
+                    illegal_count < sensitive_count
+                    and table[target_states[class_id], sensitive_classes[illegal_count]] == ILLEGAL
+                ):
+                    illegal_count += 1
+                if illegal_count == sensitive_count:
+                    has_indeterminate[class_id] = 0
                     is_changed = True

@@ -60,9 +60,11 @@ def reachable_states_during(
     first_step = sum(scan.ops[i].ret < last_op.call for i in scan.returns)
     visits = _visit_configs(scan)
     states = {
-        state for k, state, _ in islice(visits, max_slices * CONFIGS_PER_SLICE) if k >= first_step
+        state
+        for step, state, _ in islice(visits, max_slices * CONFIGS_PER_SLICE)
+        if step >= first_step
     }
-    return None if next(visits, None) else [scan.table.states[s] for s in sorted(states)]
+    return None if next(visits, None) else [scan.table.states[state] for state in sorted(states)]
 
 
 def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]] | None:

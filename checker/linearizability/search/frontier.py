@@ -126,8 +126,12 @@ def _split_frontier(
     ready: Frontier = {}
     todo = []
     for key, pairs in frontier.items():
+        _, done = key
         for good, used in pairs:
-            mask = good if kind == OBSERVER else used if kind == BLIND else key[1]
+            if kind == OBSERVER:
+                mask = good
+            else:
+                mask = used if kind == BLIND else done
             if mask & bit:
                 _insert_config(ready, key, good, used)
                 continue
@@ -170,10 +174,14 @@ def _insert_config(frontier: Frontier, key: tuple[int, int], good: int, used: in
     if pairs is None:
         frontier[key] = [(good, used)]
         return True
-    for g, u in pairs:
-        if good | g == g and used | u == used:
+    for other_good, other_used in pairs:
+        if good | other_good == other_good and used | other_used == used:
             return False
-    pairs[:] = [(g, u) for g, u in pairs if not (good | g == good and used | u == u)]
+    pairs[:] = [
+        (other_good, other_used)
+        for other_good, other_used in pairs
+        if not (good | other_good == good and used | other_used == other_used)
+    ]
     pairs.append((good, used))
     return True
 

@@ -119,7 +119,7 @@ class LazyInsertScan(EventScan):
         ]
         calls = [put.call for put in self._puts]
         self._puts_called = [
-            bisect_left(calls, self.return_rank(k)) for k in range(len(self.returns))
+            bisect_left(calls, self.return_rank(step)) for step in range(len(self.returns))
         ]
         self._puts_called.append(len(calls))
         self._indeterminate_put_counts = [0, *accumulate(put.end == FOREVER for put in self._puts)]
@@ -140,31 +140,34 @@ class LazyInsertScan(EventScan):
         Each item is the new partial linearization and the event number at which the operation takes
         effect.
         """
-        k = config.step
+        step = config.step
         done = config.done
         prefix = config.list_prefix
         earliest_by_class: dict[int, int] = {}
-        for i in sorted(self.open_ops(k), key=lambda i: self.ops[i].ret):
+        for i in sorted(self.open_ops(step), key=lambda i: self.ops[i].ret):
             result = self._results[i]
-            t = max(now, self.ops[i].call)
-            if done & self.bits[i] or t >= earliest_by_class.get(self.class_of[i], FOREVER):
+            start = max(now, self.ops[i].call)
+            if done & self.bits[i] or start >= earliest_by_class.get(self.class_of[i], FOREVER):
                 continue
-            earliest_by_class[self.class_of[i]] = t
+            earliest_by_class[self.class_of[i]] = start
             if result == prefix:
-                for time, pending, used in self._take(config, None, t):
-                    yield self._advance(k, done | self.bits[i], pending, used, prefix), time
+                for time, pending, used in self._take(config, None, start):
+                    yield self._advance(step, done | self.bits[i], pending, used, prefix), time
             elif self._model_type is not AppendListModel:
-                for time, pending, used in self._take_choices(config, result[0], t):
-                    yield self._advance(k, done | self.bits[i], pending, used, prefix), time
-            elif i == self.returns[k] and result[: len(prefix)] == prefix:
+                for time, pending, used in self._take_choices(config, result[0], start):
+                    yield self._advance(step, done | self.bits[i], pending, used, prefix), time
+            elif i == self.returns[step] and result[: len(prefix)] == prefix:
                 for time, pending, used in self._take_choices(config, result[len(prefix)], now):
-                    yield LazyInsertConfig(k, done, pending, used, result[: len(prefix) + 1]), time
+                    yield (
+                        LazyInsertConfig(step, done, pending, used, result[: len(prefix) + 1]),
+                        time,
+                    )
 
-    def cost(self, config: LazyInsertConfig, t: int) -> tuple[int, ...]:
+    def cost(self, config: LazyInsertConfig, rank: int) -> tuple[int, ...]:
         """Return a sort key for the search state `config`; lower keys are explored first.
 
         The criteria, in order, are: fewer indeterminate operations assumed to have happened; an
-        earlier event number `t`; and more progress through the history. For a stack, the last
+        earlier event number `rank`; and more progress through the history. For a stack, the last
         tie-breaker prefers wider time ranges for the pushes that are not linearized yet.
         """
         completed = _count_ended(config.pending, FOREVER)
@@ -172,19 +175,19 @@ class LazyInsertScan(EventScan):
             len(config.pending) - completed
         )
         slack = (
-            sum(q.end - q.call for q in config.pending[:completed])
+            sum(other.end - other.call for other in config.pending[:completed])
             if self._model_type is StackModel
             else 0
         )
-        return config.takes_used + indeterminate, t, -config.step, -slack
+        return config.takes_used + indeterminate, rank, -config.step, -slack
 
     def _take_choices(
-        self, config: LazyInsertConfig, value: Hashable, t: int
+        self, config: LazyInsertConfig, value: Hashable, rank: int
     ) -> Iterator[_TakeResult]:
         """Yield the ways to remove `value` from the collection in search state `config`.
 
         The value may have been inserted several times, and each candidate insertion gives one
-        result. A result has the event number of the removal (at least `t`), the insertions that
+        result. A result has the event number of the removal (at least `rank`), the insertions that
         remain, and the number of indeterminate removals used so far.
 
         The insertion that ends first is preferred. Another is tried only if it was called earlier,
@@ -196,48 +199,50 @@ class LazyInsertScan(EventScan):
             latest = -1
             indeterminate = [put for put in puts if put.end == FOREVER]
             for put in [*reversed(puts[: len(puts) - len(indeterminate)]), *indeterminate[:1]]:
-                if put.end > t or put.call > latest:
-                    yield from self._take(config, put, max(t, put.call))
-                    latest = put.call if put.end < t else latest
+                if put.end > rank or put.call > latest:
+                    yield from self._take(config, put, max(rank, put.call))
+                    latest = put.call if put.end < rank else latest
             return
         earliest = FOREVER
         best = (FOREVER, 0)
         for put in config.pending:
             if put.call < earliest and put.value == value:
                 earliest = put.call
-                for time, pending, used in self._take(config, put, max(t, put.call)):
+                for time, pending, used in self._take(config, put, max(rank, put.call)):
                     if (time, used) < best:
                         best = time, used
                         yield time, pending, used
-                if best == (t, config.takes_used):
+                if best == (rank, config.takes_used):
                     return
 
     def _take(
-        self, config: LazyInsertConfig, put: PendingPut | None, t: int
+        self, config: LazyInsertConfig, put: PendingPut | None, rank: int
     ) -> Iterator[_TakeResult]:
         """Try to remove one element from the collection in the search state `config`.
 
         `put` is the insertion that added the element. None means that the response found no
-        element. The removal takes effect at event number `t` or later.
+        element. The removal takes effect at event number `rank` or later.
 
         Yields nothing if the removal is impossible. Otherwise, yields one tuple: the event number
         of the removal, the insertions that remain, and the number of indeterminate removals used so
         far.
         """
-        while t < self.return_rank(config.step):
-            remaining = self._remaining_puts(config.pending, put, t)
-            used = config.takes_used + len(config.pending) - len(remaining) - (put is not None)
+        while rank < self.return_rank(config.step):
+            remaining = self._remaining_puts(config.pending, put, rank)
+            used = config.takes_used + len(config.pending) - len(remaining)
+            if put is not None:  # This removal accounts for one of the elements that are gone.
+                used -= 1
             if used > len(self._indeterminate_take_calls):
                 return
-            if used == config.takes_used or self._indeterminate_take_calls[used - 1] <= t:
-                yield t, remaining, used
+            if used == config.takes_used or self._indeterminate_take_calls[used - 1] <= rank:
+                yield rank, remaining, used
                 return
-            t = self._indeterminate_take_calls[used - 1]
+            rank = self._indeterminate_take_calls[used - 1]
 
     def _remaining_puts(
-        self, pending: tuple[PendingPut, ...], put: PendingPut | None, t: int
+        self, pending: tuple[PendingPut, ...], put: PendingPut | None, rank: int
     ) -> tuple[PendingPut, ...]:
-        """Return the insertions that stay in `pending` after a removal at event `t`.
+        """Return the insertions that stay in `pending` after a removal at event `rank`.
 
         `pending` lists the insertions whose elements have not been removed yet. `put` is the
         insertion whose element is now removed, or None if the removal found the collection empty.
@@ -245,21 +250,23 @@ class LazyInsertScan(EventScan):
         removed earlier.
         """
         if put is None:
-            return pending[_count_ended(pending, t) :]
+            return pending[_count_ended(pending, rank) :]
         index = bisect_left(pending, put)
         others = pending[:index] + pending[index + 1 :]
         if self._model_type is PriorityQueueModel:
-            return tuple([q for q in others if q.end > t or q.priority >= put.priority])
+            return tuple(
+                [other for other in others if other.end > rank or other.priority >= put.priority]
+            )
         if self._model_type is not StackModel:
             return others[_count_ended(others, put.call) :]
-        low = _count_ended(others, min(put.end, t))
-        high = _count_ended(others, t)
-        below = [replace(q, end=put.end) for q in others[low:high] if q.call < put.end]
+        low = _count_ended(others, min(put.end, rank))
+        high = _count_ended(others, rank)
+        below = [replace(other, end=put.end) for other in others[low:high] if other.call < put.end]
         return others[:low] + tuple(sorted(below)) + others[high:]
 
     def _advance(
         self,
-        k: int,
+        step: int,
         done: int,
         pending: tuple[PendingPut, ...],
         used: int,
@@ -268,21 +275,21 @@ class LazyInsertScan(EventScan):
         """Build the next search state, positioned at the first return not yet linearized.
 
         Args:
-            k: The index of the return at which to start looking.
+            step: The index of the return at which to start looking.
             done: The bit mask of the linearized operations that are still in progress.
             pending: The insertions that are not linearized yet. Insertions that were called between
-                the `k`-th return and the new position are added.
+                the `step`-th return and the new position are added.
             used: The number of indeterminate removals used so far.
             prefix: For a list, the elements placed so far.
         """
-        start_step = k
+        start_step = step
         last = len(self.returns)
-        while k < last and done & (bit := self.bits[self.returns[k]]):
+        while step < last and done & (bit := self.bits[self.returns[step]]):
             done &= ~bit
-            k += 1
-        if new := self._puts[self._puts_called[start_step] : self._puts_called[k]]:
+            step += 1
+        if new := self._puts[self._puts_called[start_step] : self._puts_called[step]]:
             pending = tuple(sorted((*pending, *new)))
-        return LazyInsertConfig(k, done, pending, used, prefix)
+        return LazyInsertConfig(step, done, pending, used, prefix)
 
 
 def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> ResumableSearch:

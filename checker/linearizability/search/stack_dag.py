@@ -80,7 +80,11 @@ class StackSetDag:
 
     def _cached_union(self, a: int, b: int) -> int | None:
         """Return the ID of the union of sets `a` and `b` if it is trivial or cached, else None."""
-        return a or b if a == b or NO_STACKS in (a, b) else self._unions.get((a, b))
+        if a == NO_STACKS:
+            return b
+        if b in (a, NO_STACKS):
+            return a
+        return self._unions.get((a, b))
 
     def _intern(self, tops: dict[Hashable, Any]) -> int:
         """Return the ID of a set of stacks, registering it if it is new.
@@ -103,10 +107,10 @@ def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSear
     dag = StackSetDag()
     frontier = {0: EMPTY_STACK}
     work = 0
-    for k in range(len(scan.returns)):
-        view = scan.view(k)
+    for step in range(len(scan.returns)):
+        view = scan.view(step)
         groups = [(group.bits, group.op_class) for group in view.updates]
-        groups += [((bit,), c) for bit, c in view.observers]
+        groups += [((bit,), class_id) for bit, class_id in view.observers]
         levels: dict[int, dict[int, int]] = defaultdict(dict)  # by number of linearized operations
         for done, set_id in frontier.items():
             levels[done.bit_count()][done] = set_id
@@ -117,9 +121,11 @@ def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSear
                 if done & view.bit:
                     frontier[done & ~view.bit] = set_id
                     continue
-                for bits, c in groups:
+                for bits, class_id in groups:
                     bit = next((bit for bit in bits if not done & bit), 0)
-                    for next_id in dag.apply_op(set_id, *scan.table.classes[c]) if bit else ():
+                    if not bit:
+                        continue
+                    for next_id in dag.apply_op(set_id, *scan.table.classes[class_id]):
                         level = levels[count + 1]
                         new_done = done | bit
                         level[new_done] = yield from dag.union(
@@ -129,6 +135,6 @@ def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSear
                 if work % CONFIGS_PER_SLICE == 0:
                     yield len(dag) + len(frontier) + sum(map(len, levels.values()))
         if not frontier:
-            return scan.return_rank(k)
-        progress.record_reached(scan, k + 1)
+            return scan.return_rank(step)
+        progress.record_reached(scan, step + 1)
     return None

@@ -92,14 +92,20 @@ class StateTable(TransitionCache):
         else:  # UPDATE is always a safe fallback.
             is_complete = self.expand_all(_MAX_INFERENCE_STATES, _MAX_INFERENCE_ENTRIES)
             self.kinds = [
-                self._infer_kind(c) if is_complete else UPDATE for c in range(len(classes))
+                self._infer_kind(class_id) if is_complete else UPDATE
+                for class_id in range(len(classes))
             ]
-        self.target_states = [self._target_state(c) for c in range(len(classes))]
+        self.target_states = [self._target_state(class_id) for class_id in range(len(classes))]
 
     def mutating_classes(self) -> set[int]:
         """Return the indices of the distinct operations that have been seen to change the state."""
         rows = enumerate(self._rows)
-        return {c for state, row in rows for c in row if row[c] not in (ILLEGAL, state)}
+        return {
+            class_id
+            for state, row in rows
+            for class_id in row
+            if row[class_id] not in (ILLEGAL, state)
+        }
 
     def __getitem__(self, entry: tuple[int, int]) -> int:
         """Return the next state ID for `(state ID, operation index)`, or ILLEGAL."""
@@ -109,7 +115,7 @@ class StateTable(TransitionCache):
         """Convert the table to arrays. `expand_all` must have succeeded."""
         import numpy as np
 
-        rows = [[row[c] for c in range(len(self.classes))] for row in self._rows]
+        rows = [[row[class_id] for class_id in range(len(self.classes))] for row in self._rows]
         return StateArrays(
             *(np.array(column, np.int32) for column in (self.kinds, self.target_states, rows))
         )
@@ -134,6 +140,6 @@ class StateTable(TransitionCache):
 
     def _infer_kind(self, op_class: int) -> int:
         next_states = [row[op_class] for row in self._rows]
-        if all(n in (ILLEGAL, state) for state, n in enumerate(next_states)):
+        if all(next_state in (ILLEGAL, state) for state, next_state in enumerate(next_states)):
             return OBSERVER
         return BLIND if next_states[0] != ILLEGAL and len(set(next_states)) == 1 else UPDATE

@@ -54,11 +54,9 @@ def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | N
     if returned < lower:
         return f"the counter is too low: {subject}, but at least {lower:,} had been added"
     highest = max((op.result for op in earlier_ops if op.ret < culprit.call), default=0)
-    return (
-        f"the counter decreased: {subject} after {highest} had been seen"
-        if highest > returned
-        else None
-    )
+    if highest > returned:
+        return f"the counter decreased: {subject} after {highest} had been seen"
+    return None
 
 
 def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:

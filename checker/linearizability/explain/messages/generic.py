@@ -120,12 +120,13 @@ def explain_counterexample(
         sentence = phrases.format_conflict(
             history, last_op, related_op, f"both returned {formatting.format_value(last_op.result)}"
         )
+
     shown = (
         example.ops if len(example.ops) <= MAX_LISTED_OPS else _select_shown_ops(example, last_op)
     )
     rt_edges = real_time_edges([op for op in shown if op in required])
     edges = (
-        *(replace(e, label="") for e in rt_edges),
+        *(replace(edge, label="") for edge in rt_edges),
         *_unique_write_read_edges(model, prefix, shown),
     )
     return ViolationExplanation(
@@ -175,8 +176,10 @@ def _describe_self_contradiction(op: Operation) -> str:
     if op.f == "refused" and is_pair(op.value) and values_equal(op.value[0], op.result):
         return ", though that is the value it compared with"
     micro_ops = op.result[1] if op.f == "txn" and type(op.result) is tuple else None
+    if type(micro_ops) is not tuple:
+        return ""
     last_access: dict[Any, tuple[str, Any]] = {}
-    for micro_op in micro_ops if type(micro_ops) is tuple else ():
+    for micro_op in micro_ops:
         f, key, value = (
             micro_op if type(micro_op) is tuple and len(micro_op) == 3 else (None, None, None)
         )
@@ -236,6 +239,7 @@ def find_duplicate_result(
             op for op in prefix if op.is_certain and op.op_id != last_op.op_id and op.f == "acquire"
         )
         return next((op for op in others if get_fencing_token(op.result) == token), None)
+
     increments = select_ops(prefix, lambda f, _: f == "increment")
     if last_op.f != "increment" or last_op.result in (None, UNKNOWN):
         return None
@@ -340,6 +344,8 @@ def describe_dead_end(model: Model, state: Any, next_state: Any) -> str:
 
 def _unwrap_op(model: Model, value: Any, result: Any) -> tuple[Any, Any]:
     """Return an operation's argument and result without the key or process ID attached to them."""
-    if model.multi_key:
-        return value[1], result if result is UNKNOWN else result[1]
-    return (value[1] if model.takes_process else value), result
+    if model.multi_key or model.takes_process:
+        _, value = value
+    if model.multi_key and result is not UNKNOWN:
+        _, result = result
+    return value, result

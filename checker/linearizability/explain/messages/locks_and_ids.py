@@ -37,19 +37,20 @@ def format_headline(context: HeadlineContext) -> str | None:
         return f"the lock was released by a client that did not hold it{token_text}"
     if culprit.f != "acquire":
         return None
+
     token = get_fencing_token(culprit.result) if is_fenced else None
     if token is not None:
         acquires = [
             op for op in ops if op.f == "acquire" and op.call < culprit.ret and op != culprit
         ]
         higher = {
-            n: op
+            other_token: op
             for op in acquires
-            if (n := get_fencing_token(op.result)) is not None and n >= token
+            if (other_token := get_fencing_token(op.result)) is not None and other_token >= token
         }
         if token in higher:
             return f"the fencing token {token} was given out twice"
-        if earlier := [n for n, op in higher.items() if op.ret < culprit.call]:
+        if earlier := [other_token for other_token, op in higher.items() if op.ret < culprit.call]:
             return f"the fencing token went back from {max(earlier)} to {token}"
         if higher or token < 1 or any(get_fencing_token(op.result) is None for op in acquires):
             return None  # The only problem may be the order of the tokens.

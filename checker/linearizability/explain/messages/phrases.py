@@ -76,8 +76,9 @@ def format_past_outcome(phrase: formatting.CallDescription) -> str:
     """Describe an outcome in the past perfect: "write 7 by process 1 had been acknowledged"."""
     outcome = str(phrase.outcome)
     if outcome.startswith("was "):
-        outcome = "been " + outcome[4:].partition(",")[0]
-    return f"{'a ' * phrase.request_text.startswith(tuple(READ_OPS))}{phrase} had {outcome}"
+        outcome = "been " + outcome.removeprefix("was ").partition(",")[0]
+    article = "a " if phrase.request_text.startswith(tuple(READ_OPS)) else ""
+    return f"{article}{phrase} had {outcome}"
 
 
 def format_conflict(history: History, first: Operation, second: Operation, reason: str) -> str:

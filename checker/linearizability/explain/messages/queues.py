@@ -69,7 +69,7 @@ def explain_violation(
             else FindingCode.OUT_OF_ORDER_DELIVERY
         )
         culprit = _find_culprit(violation)
-        mentioned = [violation.offending_op, *(p.put for p in violation.pairs)]
+        mentioned = [violation.offending_op, *(pair.put for pair in violation.pairs)]
         sentence = _describe_disorder(history, violation)
         edges = _forced_edges(violation)
         if unknown_takes := violation.indeterminate_takes:

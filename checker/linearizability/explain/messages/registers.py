@@ -66,7 +66,10 @@ def format_headline(context: HeadlineContext) -> str | None:
     subject = f"{context.serving_node() or 'a read'} returned {value_text}"
     if culprit.f not in READ_OPS:
         subject = f"a compare-and-set {'matched' if culprit.f == 'cas' else 'found'} {value_text}"
-    write_count = len(_find_writers(ops, observed, culprit)) + _is_initial(model, observed)
+
+    write_count = len(_find_writers(ops, observed, culprit))
+    if _is_initial(model, observed):
+        write_count += 1
     if not write_count:
         if explanation.failed_op_id is not None:
             return f"{subject}, though the write of that value had failed"
@@ -78,6 +81,7 @@ def format_headline(context: HeadlineContext) -> str | None:
         and any(values_equal(op.value[0], observed) for op in rivals)
     ):
         return f"lost update: two compare-and-sets both replaced {value_text}"
+
     earlier_ops = (
         op
         for op in explanation.ops
@@ -138,7 +142,9 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
         return explanation
     newest = max(writers, key=_write_rank)
     reads = [op for op in explanation.ops if op.f in READ_OPS and op.is_certain and op != last_op]
-    for read in (op for op in reads if not values_equal(op.result, new_value)):
+    for read in reads:
+        if values_equal(read.result, new_value):
+            continue
         older_writes = _find_writers(ops, read.result, read)
         evidence = [
             op
@@ -279,7 +285,10 @@ class _RegisterConflictExplainer:
         """
         ops = self._register.ops
         by_id = {op.op_id: op for op in (*(ops[i] for i in self._involved), self._last_op)}
-        edges = [replace(e, source=ops[e.source].op_id, target=ops[e.target].op_id) for e in edges]
+        edges = [
+            replace(edge, source=ops[edge.source].op_id, target=ops[edge.target].op_id)
+            for edge in edges
+        ]
         kind = self._conflict.kind
         return ViolationExplanation(
             code, tuple(by_id.values()), tuple(dict.fromkeys(edges)), sentence, kind
@@ -296,6 +305,7 @@ class _RegisterConflictExplainer:
             text += f", which depends on {self._describe(reader).request_text}"
         if op.f == "cas":
             text += f", though {formatting.format_value(wanted)} had not been written"
+
         writer = self._find_writer(self._register.old[reader])
         if writer is None:
             failed_id, reason = phrases.find_failed_write(
@@ -308,6 +318,7 @@ class _RegisterConflictExplainer:
                 else FindingCode.FAILED_WRITE_VISIBLE
             )
             return replace(self._build_explanation(code, text), failed_op_id=failed_id)
+
         call_time = self._history.ops[self._register.ops[writer].op_id].time
         return_time = self._history.ops[self._history.partner[self._last_op.op_id]].time
         gap_text = format_duration(call_time - return_time) + " " if self._history.is_timed else ""
@@ -496,8 +507,8 @@ class _RegisterConflictExplainer:
 
         The label cites the evidence: `pair[0]` returned before `pair[1]` was called.
         """
-        a, b = (self._describe_with_value(i) if i >= 0 else "the start" for i in pair)
-        label = f"{a} returned before {b} was called"
+        earlier, later = (self._describe_with_value(i) if i >= 0 else "the start" for i in pair)
+        label = f"{earlier} returned before {later} was called"
         return DependencyEdge(
             before, after, "ww", "was written before" if (before, after) == pair else label
         )

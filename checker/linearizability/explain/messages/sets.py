@@ -46,22 +46,20 @@ def format_headline(context: HeadlineContext) -> str | None:
     adds = [op for op in ops if op.f in ("add", "append") and op.call < culprit.ret]
     acknowledged = [op.value for op in adds if op.ret < culprit.call]
     if culprit.f == "contains":
-        value = formatting.format_value(culprit.value)
-        added_keys = {value_key(op.value) for op in adds}
-        if culprit.result is True and value_key(culprit.value) not in added_keys:
-            return f"{subject} found {value}, which was never added"
-        return None if culprit.result else f"{subject} did not find {value}, which had been added"
+        return _describe_wrong_lookup(subject, culprit, adds)
     if culprit.f not in READ_OPS:
         return None
+
     result = culprit.result or ()
     if isinstance(result, str):
         return _describe_missing(
             subject,
-            [v for v in acknowledged if isinstance(v, str) and v not in result],
+            [text for text in acknowledged if isinstance(text, str) and text not in result],
             acknowledged,
         )
     if not isinstance(result, (tuple, frozenset)):
         return None
+
     seen = list(map(value_key, result))
     added = [value_key(op.value) for op in adds]
     seen_keys = set(seen)
@@ -82,11 +80,17 @@ def format_headline(context: HeadlineContext) -> str | None:
         if vanished := [value for value in earlier if value_key(value) not in seen_keys]:
             value = formatting.format_value(vanished[0])
             return f"{subject} did not return {value}, which an earlier read had seen"
-    return (
-        "two reads contradict each other"
-        if explanation.kind in (DIVERGENT_READS, append_only.DIVERGENT_READS)
-        else None
-    )
+    if explanation.kind in (DIVERGENT_READS, append_only.DIVERGENT_READS):
+        return "two reads contradict each other"
+    return None
+
+
+def _describe_wrong_lookup(subject: str, lookup: Operation, adds: list[Operation]) -> str | None:
+    value = formatting.format_value(lookup.value)
+    added_keys = {value_key(op.value) for op in adds}
+    if lookup.result is True and value_key(lookup.value) not in added_keys:
+        return f"{subject} found {value}, which was never added"
+    return None if lookup.result else f"{subject} did not find {value}, which had been added"
 
 
 def _describe_missing(
@@ -124,7 +128,7 @@ def explain_violation(
     elif violation.kind == DUPLICATE:
         code = FindingCode.ELEMENT_DUPLICATED
         seen = element_keys(first.result)
-        duplicate = next(e for i, e in enumerate(seen) if e in seen[:i])
+        duplicate = next(element for i, element in enumerate(seen) if element in seen[:i])
         duplicate_text = formatting.format_value(duplicate)
         sentence = f"{describe_op(history, first).full_text}, with {duplicate_text} twice"
     else:
@@ -161,11 +165,10 @@ def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, 
     )
     added = {value_key(call.invoke.value) for call in calls if call.invoke.f == "add"}
     unexpected = [element for element in reader.result if value_key(element) not in added]
-    failed_id, reason = (
-        phrases.find_failed_write(history, reader.op_id, unexpected[0])
-        if len(unexpected) == 1
-        else (None, "")
-    )
+    failed_id = None
+    reason = ""
+    if len(unexpected) == 1:
+        failed_id, reason = phrases.find_failed_write(history, reader.op_id, unexpected[0])
     listing = formatting.join_truncated(
         [formatting.format_value(element) for element in unexpected]
     )

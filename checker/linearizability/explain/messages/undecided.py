@@ -63,17 +63,16 @@ def format_undecided(
     if key_count == 1:
         progress = _format_progress(history, undecided_keys[0])
         return f"{reason}: not decided; {progress}{_format_hard_ops(undecided_keys[0])}"
-    decided = f"{decided_count} of {key_count} keys decided" + (
-        ", all linearizable" if decided_count else ""
-    )
+    decided = f"{decided_count} of {key_count} keys decided"
+    if decided_count:
+        decided += ", all linearizable"
     parts = [
         f"key {formatting.format_value(key.key)}: {_format_progress(history, key)}"
         for key in undecided_keys[:MAX_LISTED]
     ]
+    unlisted_count = len(undecided_keys) - MAX_LISTED
     more = (
-        f" (and {formatting.pluralize(len(undecided_keys) - MAX_LISTED, 'more key')})"
-        if undecided_keys[MAX_LISTED:]
-        else ""
+        f" (and {formatting.pluralize(unlisted_count, 'more key')})" if unlisted_count > 0 else ""
     )
     return f"{reason}: {decided}; {'; '.join(parts)}{more}{_format_hard_ops(undecided_keys[0])}"
 

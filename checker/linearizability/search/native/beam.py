@@ -133,9 +133,8 @@ class _BeamSearch:
             elif status == EXHAUSTED and not search.is_lossy:
                 step = search.step - 1
             else:
-                step = yield from self._handle_dead_end(
-                    search.step - (status == EXHAUSTED), search.work
-                )
+                failed_step = search.step - 1 if status == EXHAUSTED else search.step
+                step = yield from self._handle_dead_end(failed_step, search.work)
         return step
 
     def _handle_dead_end(self, failed_step: int, work: int) -> Generator[int, None, int]:
@@ -164,11 +163,8 @@ class _BeamSearch:
         """
         search = self._search
         is_easy = self._attempts == 0
-        until = min(
-            search.step_count,
-            search.step
-            + (CHECKPOINT_INTERVAL * MAX_CHECKPOINTS_PER_RUN if is_easy else CHECKPOINT_INTERVAL),
-        )
+        stretch = CHECKPOINT_INTERVAL * MAX_CHECKPOINTS_PER_RUN if is_easy else CHECKPOINT_INTERVAL
+        until = min(search.step_count, search.step + stretch)
         if search.step <= self._furthest_failure < until:
             until = self._furthest_failure + 1  # A narrower beam may suffice after that.
         beam_width = (
@@ -176,6 +172,7 @@ class _BeamSearch:
             if self._attempts < MAX_BEAM_ATTEMPTS
             else UNLIMITED
         )
+
         try:
             status = yield from search.advance(
                 until,
@@ -188,6 +185,7 @@ class _BeamSearch:
                 yield self._meter.limit + 1  # Report that the memory limit is exhausted.
         finally:
             search.report_progress(self._progress, self._steps)
+
         is_decided = (
             search.step == search.step_count
             if status == DONE
