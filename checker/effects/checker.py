@@ -34,7 +34,7 @@ def find_store_gaps(stores: StoreCoverage, observed: RequestObservation) -> Iter
     """Yield a gap for the data that a request may have written, and that could not be read."""
     kinds = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
     writes = {event.step for event in observed.steps if event.kind in kinds}
-    # A program's writes to an embedded database are no steps.
+    # A program's writes to an embedded database do not appear as steps.
     active = {name for event in observed.steps for name in (event.step.sender, event.step.receiver)}
     programs = active.intersection(stores.programs)
     for service, reason in stores.failed:
@@ -103,11 +103,14 @@ class EffectChecker:
 
     def _report(self, differences: Sequence[Difference]) -> CheckResult:
         findings = []
-        for found in sorted(differences, key=lambda it: it.rank):
-            request = found.request
-            outcome = found.outcome.value
-            text = f"{request} {outcome}: {describe_difference(found)}"
-            if found.outcome is EffectOutcome.NOT_RECOVERED and self._recovery_time is not None:
+        for difference in sorted(differences, key=lambda difference: difference.rank):
+            request = difference.request
+            outcome = difference.outcome.value
+            text = f"{request} {outcome}: {describe_difference(difference)}"
+            if (
+                difference.outcome is EffectOutcome.NOT_RECOVERED
+                and self._recovery_time is not None
+            ):
                 finding = FindingCode.SCENARIO_NOT_RECOVERED.finding(text, request=request)
             else:
                 finding = FindingCode.EFFECTS_DIFFER.finding(text, request=request, outcome=outcome)

@@ -50,7 +50,7 @@ _TYPE_NAMES = {str: "text", int: "number", float: "number"}
 
 def count_features(effects: Effects) -> Counter[EffectFeature]:
     """Return the features of some effects. A change with omitted rows has only its row count."""
-    counts = Counter({EffectFeature(it.key): it.count for it in effects})
+    counts = Counter({EffectFeature(change.key): change.count for change in effects})
     for change in effects:
         if len(change.rows) == change.count:
             counts.update(_list_column_features(change))
@@ -99,7 +99,7 @@ def _list_words(row: RowChange, column: str) -> set[str]:
 
 def _subtract(after: ColumnValue, before: ColumnValue) -> Decimal | None:
     pair = after, before
-    if all(type(it) is int or (type(it) is float and math.isfinite(it)) for it in pair):
+    if all(type(value) is int or (type(value) is float and math.isfinite(value)) for value in pair):
         return Decimal(str(after)) - Decimal(str(before))
     return None
 
@@ -159,7 +159,12 @@ def widen_reference(reference: EffectReference, sample: Effects) -> EffectRefere
 def mask_background(reference: EffectReference, background: Sequence[Effects]) -> EffectReference:
     """Mask the features that changes in an idle system could add to."""
     idle = {feature for effects in background for feature in count_features(effects)}
-    unlisted = {it.key for effects in background for it in effects if len(it.rows) < it.count}
+    unlisted = {
+        change.key
+        for effects in background
+        for change in effects
+        if len(change.rows) < change.count
+    }
 
     def is_affected(feature: EffectFeature) -> bool:
         if feature.key.kind is ChangeKind.UPDATE and feature.column:
@@ -195,16 +200,17 @@ def has_expected_effects(reference: EffectReference, effects: Effects) -> bool:
 
 def is_comparable(reference: EffectReference, effects: Effects) -> bool:
     """Return False if rows are omitted from a change of which only the values are compared."""
-    cut = {it.key for it in effects if len(it.rows) < it.count}
+    truncated = {change.key for change in effects if len(change.rows) < change.count}
     return not any(
-        it.key in cut and EffectFeature(it.key) in reference.masked for it, _ in reference.expected
+        feature.key in truncated and EffectFeature(feature.key) in reference.masked
+        for feature, _ in reference.expected
     )
 
 
 def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Deviation, ...]:
     """Return a deviation for each wrong row count, and each wrong column of the other tables."""
     masked = set(reference.masked)
-    changes = {it.key: it for it in effects}
+    changes = {change.key: change for change in effects}
     expected = _group_by_column(dict(reference.expected))
     actual = _group_by_column(count_features(effects))
     deviations: list[Deviation] = []
@@ -230,22 +236,26 @@ def _identify_rows(
 ) -> tuple[str, ...]:
     """Return the values that tell the missing or surplus rows from the request's other rows."""
     return tuple(
-        f"{column}={it.value}"
+        f"{column}={feature.value}"
         for column, counts in sorted(expected.items())
-        for it, count in sorted(counts.items())
-        if it.measure is Measure.VALUE
-        and not it.row
-        and normal > count != actual[column].get(it, 0)
+        for feature, count in sorted(counts.items())
+        if feature.measure is Measure.VALUE
+        and not feature.row
+        and normal > count != actual[column].get(feature, 0)
     )
 
 
 def _list_new_values(expected: FeatureCounts, actual: FeatureCounts) -> tuple[str, ...]:
     """Return the values that replace a column's constants. In a text, IDs may vary."""
-    normal = {it: count for it, count in expected.items() if it.measure is Measure.VALUE}
-    found = {it: count for it, count in actual.items() if it.measure is Measure.VALUE}
+    normal = {
+        feature: count for feature, count in expected.items() if feature.measure is Measure.VALUE
+    }
+    found = {
+        feature: count for feature, count in actual.items() if feature.measure is Measure.VALUE
+    }
     if sum(normal.values()) < sum(found.values()):
         return ()
-    new = (it.value for it, count in found.items() if count > normal.get(it, 0))
+    new = (feature.value for feature, count in found.items() if count > normal.get(feature, 0))
     return tuple(sorted(set(map(mask_ids, new))))
 
 
@@ -279,11 +289,15 @@ def _compare_column(
     expected: FeatureCounts, actual: FeatureCounts, masked: Collection[EffectFeature]
 ) -> Iterable[Deviation]:
     """Return at most one deviation of each kind. One row can be missing and another doubled."""
-    compared = {*expected, *(it for it in actual if is_structural(it) and it not in masked)}
+    compared = {
+        *expected,
+        *(feature for feature in actual if is_structural(feature) and feature not in masked),
+    }
     groups = defaultdict[tuple[str, str], dict[Measure, EffectFeature]](dict)
-    for it in sorted(compared):
-        if actual.get(it, 0) != expected.get(it, 0):
-            groups[it.row, it.value if _identifies_rows(it, masked) else ""][it.measure] = it
+    for feature in sorted(compared):
+        if actual.get(feature, 0) != expected.get(feature, 0):
+            value = feature.value if _identifies_rows(feature, masked) else ""
+            groups[feature.row, value][feature.measure] = feature
     found = (_explain_features(wrong, expected, actual, masked) for wrong in groups.values())
     by_kind: dict[DeviationKind, Deviation] = {}
     for deviation in found:
@@ -302,11 +316,12 @@ def _explain_features(
     actual: FeatureCounts,
     masked: Collection[EffectFeature],
 ) -> Deviation:
-    feature = next(wrong[it] for it in Measure if it in wrong)
+    """Describe the features of a column that have a `wrong` count as a single deviation."""
+    feature = next(wrong[measure] for measure in Measure if measure in wrong)
     key = feature.key
     is_update = feature.key.kind is ChangeKind.UPDATE
-    actual = {it: count for it, count in actual.items() if it.row == feature.row}
-    expected = {it: count for it, count in expected.items() if it.row == feature.row}
+    actual = {other: count for other, count in actual.items() if other.row == feature.row}
+    expected = {other: count for other, count in expected.items() if other.row == feature.row}
     count = actual.get(feature, 0)
     normal = expected.get(feature, 0)
     kind = DeviationKind.CHANGED
@@ -324,8 +339,9 @@ def _explain_features(
     elif feature.measure is Measure.WORD:
         return _explain_words(feature, expected, actual)
     values = _list_new_values(expected, actual) if kind is DeviationKind.CHANGED else ()
-    texts = (_describe_column(it, is_update=is_update) for it in (expected, actual))
-    return Deviation(key, kind, feature.column, next(texts), next(texts), size, values)
+    expected_text = _describe_column(expected, is_update=is_update)
+    actual_text = _describe_column(actual, is_update=is_update)
+    return Deviation(key, kind, feature.column, expected_text, actual_text, size, values)
 
 
 def _explain_words(
@@ -343,7 +359,11 @@ def _explain_words(
 
 
 def _total_change(counts: FeatureCounts) -> float:
-    return sum(abs(float(it.value)) * n for it, n in counts.items() if it.measure is Measure.DELTA)
+    return sum(
+        abs(float(feature.value)) * count
+        for feature, count in counts.items()
+        if feature.measure is Measure.DELTA
+    )
 
 
 def _describe_column(counts: FeatureCounts, *, is_update: bool) -> str:
@@ -357,12 +377,12 @@ def _describe_column(counts: FeatureCounts, *, is_update: bool) -> str:
     }
     for measure, prefix in prefixes.items():
         values = [
-            it.value + f" ({count} rows)" * (count > 1)
-            for it, count in sorted(counts.items())
-            if it.measure is measure
+            f"{feature.value} ({count} rows)" if count > 1 else feature.value
+            for feature, count in sorted(counts.items())
+            if feature.measure is measure
         ]
         if values:
-            rest = " and more" * (len(values) > _MAX_SHOWN_VALUES)
+            rest = " and more" if len(values) > _MAX_SHOWN_VALUES else ""
             return prefix + " and ".join(values[:_MAX_SHOWN_VALUES]) + rest
     if is_update:
         return "changed" if counts else "unchanged"
@@ -399,8 +419,18 @@ def count_rows(reference: EffectReference) -> dict[TableKey, int]:
 
 def describe_masks(reference: EffectReference) -> tuple[list[str], list[str]]:
     """Return the masked row counts, and the columns with no fixed value."""
-    counts = [f"{it.key.table} ({it.key.kind}s)" for it in reference.masked if not it.column]
+    counts = [
+        f"{feature.key.table} ({feature.key.kind}s)"
+        for feature in reference.masked
+        if not feature.column
+    ]
     features = dict(reference.expected)
-    fixed = {_get_column(it) for it in features if it.measure in (Measure.VALUE, Measure.DELTA)}
-    columns = {_get_column(it) for it in (*features, *reference.masked) if it.column} - fixed
+    fixed = {
+        _get_column(feature)
+        for feature in features
+        if feature.measure in (Measure.VALUE, Measure.DELTA)
+    }
+    columns = {
+        _get_column(feature) for feature in (*features, *reference.masked) if feature.column
+    } - fixed
     return counts, sorted({f"{key.table}.{column}" for key, column in columns})

@@ -128,6 +128,7 @@ class AvailabilityChecker:
                 ),
                 {"ok": 0},
             )
+
         faults = find_fault_intervals(history)
         fault_stalls = find_fault_impacts(history, faults)
         by_fault = group_by(
@@ -142,6 +143,7 @@ class AvailabilityChecker:
             "recovery": [_recovery_metrics(stall, ok_times) for stall in fault_stalls],
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
+
         outcome = self._check_recovery(history, faults, data)
         if isinstance(outcome, Violation):
             return result_from_violations(history, [outcome], data)
@@ -157,6 +159,7 @@ class AvailabilityChecker:
                 "limit_ns": self._max_outage,
             }
             return result_from_violations(history, [Violation(rule, message, fields=fields)], data)
+
         started = min([ok_times[0], *(fault.start for fault in faults)])
         doubt = self._check_sparse_failures(history, started, data)
         outcome = outcome or doubt
@@ -208,20 +211,9 @@ class AvailabilityChecker:
             remedy = "Give the fault a `duration`, such as `duration: 1s`, and let the run finish."
             return self._report_gap(f"the fault `{unhealed.name}` never ended", remedy, data)
         analysis = RecoveryAnalysis(history.calls, history, self._placement, limit)
-        ongoing = [found for found in analysis.disruptions if not found.is_over]
-        if ongoing and (refusing := analysis.list_refusing_nodes()):
-            return _explain_outage_after_corruption(_describe_disruption(ongoing[0]), refusing)
-        if overdue := [found for found in ongoing if found.is_overdue]:
-            watched = max(call.end_time for call in history.calls) - analysis.faults_end
-            if not (self._has_lasting_faults and faults):
-                return _explain_permanent_disruption(overdue, analysis.faults_end)
-            if self._allow_late_recovery and watched < SIMULATED_MAX_DELAY:
-                return _explain_hang(overdue[0], watched)
-            return _explain_permanent_disruption(overdue, analysis.faults_end, watched)
-        if ongoing:
-            damage = self._find_lasting_damage(analysis) if self._has_custom_operations else ()
-            violation = next((it for it in damage if isinstance(it, Violation)), None)
-            return violation or _explain_undecided_disruption(ongoing[0])
+        if ongoing := [found for found in analysis.disruptions if not found.is_over]:
+            return self._explain_ongoing_disruptions(history, faults, analysis, ongoing)
+
         recovery_ns = analysis.time_to_recover()
         if not faults:
             data["evidence"] = "no faults to recover from"
@@ -239,10 +231,10 @@ class AvailabilityChecker:
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
                 )
                 return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
+
         data["recovery_ns"] = recovery_ns
-        data["evidence"] = (
-            f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
-        )
+        bound = "at most " if analysis.is_upper_bound() else ""
+        data["evidence"] = f"recovered {bound}{duration} after the last fault"
         data["evidence"] += _describe_slow_healing(history, analysis.faults_end)
         if self._has_lasting_faults:
             data["evidence"] += _describe_silence(history)
@@ -258,6 +250,29 @@ class AvailabilityChecker:
             f"{message}. Increase `recovery_time` if that is acceptable",
             fields={"time_ns": analysis.faults_end, "duration_ns": recovery_ns, "limit_ns": limit},
         )
+
+    def _explain_ongoing_disruptions(
+        self,
+        history: History,
+        faults: Sequence[FaultInterval],
+        analysis: RecoveryAnalysis,
+        ongoing: Sequence[Disruption],
+    ) -> Violation | Finding | Gap:
+        """Report the losses of service that had not ended when the run did."""
+        if refusing := analysis.list_refusing_nodes():
+            return _explain_outage_after_corruption(_describe_disruption(ongoing[0]), refusing)
+        if overdue := [disruption for disruption in ongoing if disruption.is_overdue]:
+            watched = max(call.end_time for call in history.calls) - analysis.faults_end
+            if not (self._has_lasting_faults and faults):
+                return _explain_permanent_disruption(overdue, analysis.faults_end)
+            if self._allow_late_recovery and watched < SIMULATED_MAX_DELAY:
+                return _explain_hang(overdue[0], watched)
+            return _explain_permanent_disruption(overdue, analysis.faults_end, watched)
+        if self._has_custom_operations:
+            for problem in self._find_lasting_damage(analysis):
+                if isinstance(problem, Violation):
+                    return problem
+        return _explain_undecided_disruption(ongoing[0])
 
     def _find_lasting_damage(
         self, analysis: RecoveryAnalysis
@@ -333,7 +348,9 @@ def _describe_disruption(found: Disruption) -> str:
         return f"only {served} of {found.attempts} {requests} were served {since}"
     if group.created_before is not None:
         return f"no {group.f} succeeded {since} for {_describe_old_values(group)}"
-    subject = (group.f or "operation") + f" of key {group.key}" * bool(group.key)
+    subject = group.f or "operation"
+    if group.key:
+        subject += f" of key {group.key}"
     if not group.node:
         return f"no {subject} succeeded {since}"
     outcome = f"no successful {subject}" if group.f else "no response"
@@ -353,7 +370,9 @@ def _explain_permanent_disruption(
     violation reports the most severe one. `faults_end` is when the last fault ended, or 0 if there
     were no faults. `watched` is how long clients continued after that, or 0 to omit it.
     """
-    found = min(disruptions, key=lambda d: (bool(d.group.key), not d.is_total))
+    found = min(
+        disruptions, key=lambda disruption: (bool(disruption.group.key), not disruption.is_total)
+    )
     group = found.group
     operations = group.f
     if not found.is_total:
@@ -365,11 +384,16 @@ def _explain_permanent_disruption(
     else:
         code = FindingCode.SERVICE_STOPPED
     if code == FindingCode.SERVICE_STOPPED and group != ALL_REQUESTS:
-        stopped = [d for d in disruptions if d.is_total and not (d.group.node or d.group.key)]
-        names = [d.group.f for d in stopped]
+        stopped = [
+            disruption
+            for disruption in disruptions
+            if disruption.is_total and not (disruption.group.node or disruption.group.key)
+        ]
+        names = [disruption.group.f for disruption in stopped]
         operations = ",".join(sorted(names))
-        since = max(d.last_served for d in stopped)
+        since = max(disruption.last_served for disruption in stopped)
         found = replace(found, group=replace(group, f=" or ".join(names)), last_served=since)
+
     fields = {
         "operations": operations or None,
         "node": group.node or None,
@@ -407,7 +431,8 @@ def _describe_silence(history: History) -> str:
     from weaklink.harness.contracts.request_faults import find_affected_requests
 
     affected = find_affected_requests(history.ops)
-    if not (times := [it.time for it in affected if it.effect is StepEffect.SILENCE]):
+    times = [request.time for request in affected if request.effect is StepEffect.SILENCE]
+    if not times:
         return ""
     return f"; watched a silent connection for {(history.end_time - times[-1]) // SECOND} s"
 

@@ -72,17 +72,17 @@ def _build_branch(history: History, rollbacks: Sequence[BackupRestoreSpans], end
     restore discarded.
     """
     ops: list[Op | None] = list(history.ops)
-    for i in history.invocation_indices:
-        j = history.partner[i]
-        completion = history.ops[j] if j >= 0 else None
-        membership = _branch_membership(history.ops[i].time, completion, rollbacks, end)
+    for invoke_index in history.invocation_indices:
+        completion_index = history.partner[invoke_index]
+        completion = history.ops[completion_index] if completion_index >= 0 else None
+        membership = _branch_membership(history.ops[invoke_index].time, completion, rollbacks, end)
         if completion is not None and membership == UNCERTAIN:
             membership = EXCLUDED if completion.type == FAIL else membership
-            ops[j] = replace(completion, type=INFO)
+            ops[completion_index] = replace(completion, type=INFO)
         if membership == EXCLUDED:
-            ops[i] = None
+            ops[invoke_index] = None
             if completion is not None:
-                ops[j] = None
+                ops[completion_index] = None
     kept = [op for op in ops if op is not None]
     return History(kept, node_states=history.node_states, is_timed=history.is_timed)
 
@@ -135,15 +135,19 @@ class RestoreAwareChecker(StagedChecker):
         if not find_restores(history):
             yield from iter_check_stages(self._checker, history, budget)
             return
-        to_check = list(split_at_restores(history))[-1 if self._last_branch_only else 0 :]
+        branches = list(split_at_restores(history))
+        if self._last_branch_only:
+            branches = branches[-1:]
         checks = []
-        for branch in to_check:
+        for branch in branches:
             stages = iter_check_stages(self._checker, branch, budget)
-            checks.append((next(stages), stages))
-            if checks[-1][0].verdict == Verdict.INVALID:
+            result = next(stages)
+            checks.append((result, stages))
+            if result.verdict == Verdict.INVALID:
                 break
+
         verdict = worst_verdict(result.verdict for result, _ in checks)
-        worst = [check for check in checks if check[0].verdict == verdict]
-        result, stages = worst[-1 if verdict == Verdict.VALID else 0]
+        worst = [(result, stages) for result, stages in checks if result.verdict == verdict]
+        result, stages = worst[-1] if verdict == Verdict.VALID else worst[0]
         yield result
         yield from stages

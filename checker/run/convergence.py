@@ -48,12 +48,15 @@ class ConvergenceChecker:
         report its state, but any state that it reports is compared.
         """
         states = {
-            n: d for n, d in history.node_states.items() if n in self._nodes or not self._nodes
+            node: state
+            for node, state in history.node_states.items()
+            if node in self._nodes or not self._nodes
         }
-        others = {n: d for n, d in history.node_states.items() if n not in states}
+        others = {node: state for node, state in history.node_states.items() if node not in states}
         data = {
             "digests": {node: state.digest for node, state in sorted(history.node_states.items())}
         }
+
         all_lagging: dict[NodeId, str] = {}
         for replicas in [*_split_by_group(states), *group_replicas(others)]:
             lagging = _find_lagging_nodes(replicas)
@@ -75,12 +78,14 @@ class ConvergenceChecker:
                 return result_from_violations(
                     history, [Violation(rule, cause, fields={"groups": groups})], data
                 )
+
         all_lagging |= _find_missing_members(history)
         if all_lagging:
             message = f"{'; '.join(all_lagging.values())} at the end"
             return CheckResult.unknown(
                 FindingCode.REPLICA_BEHIND.finding(message, nodes=list(all_lagging)), data
             )
+
         damaged = DamagedNodes(history).list_at()
         all_reported = bool(self._nodes) and set(self._nodes) <= {*states, *damaged}
         if len(states) < 2 and not all_reported:
@@ -153,20 +158,24 @@ def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, Nod
 
 def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node_b: NodeId) -> str:
     """Describe the keys whose values differ between two nodes, or return "" if none is known."""
-    a = flatten_state(states[node_a].state)
-    b = flatten_state(states[node_b].state)
-    keys = [key for key in {**a, **b} if not values_equal(a.get(key, ABSENT), b.get(key, ABSENT))]
+    state_a = flatten_state(states[node_a].state)
+    state_b = flatten_state(states[node_b].state)
+    keys = [
+        key
+        for key in {**state_a, **state_b}
+        if not values_equal(state_a.get(key, ABSENT), state_b.get(key, ABSENT))
+    ]
     if not keys:
         return ""
     rows = [
-        (key, formatting.format_value(a.get(key)), formatting.format_value(b.get(key)))
+        (key, formatting.format_value(state_a.get(key)), formatting.format_value(state_b.get(key)))
         for key in keys
     ]
     differences = [
         f"{key} ({value_a} at {node_a}, {value_b} at {node_b})" for key, value_a, value_b in rows
     ]
     return (
-        f"; {len(differences):,} of {len({**a, **b}):,} keys differ: "
+        f"; {len(differences):,} of {len({**state_a, **state_b}):,} keys differ: "
         f"{formatting.join_truncated(differences)}"
     )
 

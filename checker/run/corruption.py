@@ -33,15 +33,19 @@ class CorruptionChecker:
         nodes = sorted({period.node for period in DamagedNodes(history).periods})
         if not nodes:  # `faults-applied` reports this.
             return CheckResult(Verdict.VALID, None, {"evidence": "no file was damaged"})
-        restart = max(it.end for it in find_fault_intervals(history) if it.f == CORRUPT_FILE)
-        reads = [it for it in history.calls if self._is_read(it.invoke)]
-        later = [it for it in reads or history.calls if it.is_ok and it.invoke.time >= restart]
+        restart = max(
+            fault.end for fault in find_fault_intervals(history) if fault.f == CORRUPT_FILE
+        )
+        reads = [call for call in history.calls if self._is_read(call.invoke)]
+        later = [
+            call for call in reads or history.calls if call.is_ok and call.invoke.time >= restart
+        ]
         noun = "read" if reads else "operation"
         names = ", ".join(nodes)
-        retried = {it.invoke.f for it in reads if it.invoke.time >= restart}
-        stopped = ({it.invoke.f for it in reads if it.is_ok} & retried) - {
-            it.invoke.f for it in later
-        }
+        retried = {call.invoke.f for call in reads if call.invoke.time >= restart}
+        ever_served = {call.invoke.f for call in reads if call.is_ok}
+        still_served = {call.invoke.f for call in later}
+        stopped = (ever_served & retried) - still_served
         if stopped or not later:
             noun = f"`{min(stopped)}`" if stopped else noun
             gap = Gap(

@@ -81,17 +81,20 @@ def find_bad_periods(
         if period.count(False) < standard.min_failures:
             continue
         ranges += [(first, start), (stop, last)]
+
         rest = outcomes[stop:]
         is_over = (
             last < len(outcomes)  # A worse period follows.
             or 3 * len(rest) >= len(outcomes)
             or _is_share_below([not good for good in rest], 1 - _share(period))
         )
+
         deadline = (times[start - 1] if start else since) + limit
         late = [outcomes[i] for i in range(start, stop) if times[i] >= deadline]
         is_overdue = late.count(False) >= standard.min_failures and (
             not any(late) or _is_share_below(late, standard.required)
         )
+
         is_long = times[stop - 1] - times[start] >= standard.min_duration
         is_significant = _is_share_below(period, standard.usual, standard.significance)
         if is_significant and (is_long or (is_overdue and not is_over)):

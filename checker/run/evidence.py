@@ -148,7 +148,9 @@ class EvidenceChecker:
         if minimum is UNSET:
             return
         reads = [name for name, op in self._operations.items() if op.is_read] or self._operations
-        served = Counter(c.served_by for c in history.calls if c.is_ok and c.invoke.f in reads)
+        served = Counter(
+            call.served_by for call in history.calls if call.is_ok and call.invoke.f in reads
+        )
         uses_other_service = served and served.keys().isdisjoint(self._nodes)
         for node in sorted(served) if uses_other_service else self._nodes:
             if served[node] < minimum:

@@ -113,13 +113,16 @@ class FaultsAppliedChecker:
         faults = find_fault_intervals(history)
         for (kind, package), fault_events in packages:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
-            others = [it for it in faults if (it.kind, it.package) != (kind, package)]
+            others = [fault for fault in faults if (fault.kind, fault.package) != (kind, package)]
             problem = _check_package(kind, fault_events, Counter(metrics), others)
             if problem is None and kind in _PER_NODE_KINDS:
                 problem = _check_targets(kind, fault_events, others, self._nodes)
-            problems += filter(None, [problem])
+            if problem:
+                problems.append(problem)
         if self._required and self._requires_overlap and not problems:
-            problems += filter(None, [_check_overlap(history, faults)])
+            if problem := _check_overlap(history, faults):
+                problems.append(problem)
+
         if problems and self._required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
@@ -256,6 +259,7 @@ def _check_package(
             if _may_explain_skip(fault, start)
         ]
         return _not_applied_finding(kind, starts, problem, obstacles)
+
     if counts["to be wiped"] and not counts["wiped"]:
         message = f"{starts[0].name} was configured to wipe disks, but wiped none"
         heals = [event for event in fault_events if event.state == "healed" and event.reason]
@@ -264,6 +268,7 @@ def _check_package(
         return FindingCode.FAULT_WITHOUT_EFFECT.finding(
             f"{message} ({heals[0].reason})", remedy=_WIPE_REMEDY, fault=kind
         )
+
     for fault in (kind, *sorted({event.f for event in starts})):
         name = starts[0].name if fault == kind else fault
         no_effect_text, *counters = REQUIRED_EVIDENCE.get(fault, ("",))
@@ -287,19 +292,23 @@ def _check_targets(
     nodes: Sequence[str],
 ) -> Finding | None:
     """Return a finding if a fault's injections together reached only some of its targets."""
-    starts = [it for it in fault_events if _is_start(it) and not _lacks_report(it)]
+    starts = [event for event in fault_events if _is_start(event) and not _lacks_report(event)]
     reached = {node for start in starts for node in start.nodes}
     faulted = reached.union(*(fault.nodes for fault in others))
     missed_by_target = {
-        it.target: _find_missed_nodes(it.target, reached, nodes, faulted)
-        for it in starts
-        if it.nodes
+        start.target: _find_missed_nodes(start.target, reached, nodes, faulted)
+        for start in starts
+        if start.nodes
     }
     if not all(missed_by_target.values()):
         missed_by_target = {}  # One of several alternatives suffices: the others may not be drawn.
-    for start in (it for it in starts if it.target in missed_by_target):
+    for start in starts:
+        if start.target not in missed_by_target:
+            continue
         missed = missed_by_target[start.target]
-        obstacles = [it for it in _find_obstacles(start, others) if missed.intersection(it.nodes)]
+        obstacles = [
+            fault for fault in _find_obstacles(start, others) if missed.intersection(fault.nodes)
+        ]
         if obstacles:
             problem = f"was never applied to {' '.join(sorted(missed))}"
             return _not_applied_finding(kind, starts, problem, obstacles)

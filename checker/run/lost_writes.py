@@ -78,6 +78,7 @@ class LostWritesChecker:
         duplicated = list[_AnomalousElement]()
         missing: dict[str, list[_AnomalousElement]] = {}
         acknowledged = recovered = 0
+
         for key_adds in group_by_key(adds):
             key = key_adds[0].invoke.key
             name = "" if key is UNSET else str(key)
@@ -88,6 +89,7 @@ class LostWritesChecker:
             if not final_reads:
                 message = f"set {name} was not read after all adds had completed"
                 return CheckResult.unknown(FindingCode.NO_FINAL_READ.finding(message, key=name))
+
             seen = {node: set(_element_keys(read)) for node, read in final_reads.items()}
             acked = {value_key(call.invoke.value): call for call in key_adds if call.is_ok}
             for value, add in acked.items():
@@ -100,17 +102,19 @@ class LostWritesChecker:
                     continue
                 for node in lacking:
                     missing.setdefault(node or "a node", []).append(element)
+
             observed = set().union(*seen.values())
             possible = {value_key(call.invoke.value) for call in key_adds if not call.is_failed}
             unexpected += [
                 _AnomalousElement(name, value) for value in sorted(observed - possible, key=repr)
             ]
             duplicated += [
-                _AnomalousElement(name, v, acked.get(v), [read])
-                for v, read in _find_duplicates(key_reads)
+                _AnomalousElement(name, value, acked.get(value), [read])
+                for value, read in _find_duplicates(key_reads)
             ]
             acknowledged += len(acked)
             recovered += len((observed & possible) - acked.keys())
+
         data: dict[str, Any] = {
             "acknowledged": acknowledged,
             "lost": len(lost),
@@ -119,6 +123,7 @@ class LostWritesChecker:
             "unexpected": len(unexpected),
             "duplicated": len(duplicated),
         }
+
         absent = {"lost": lost} if lost else {}
         absent |= {f"missing at {node}": elements for node, elements in sorted(missing.items())}
         causes = []
@@ -132,7 +137,7 @@ class LostWritesChecker:
                 else FindingCode.ELEMENT_MISSING_ON_NODE
             )
             violation = _explain_missing(
-                code, count_text, status, min(elements, key=lambda e: e.acked_at)
+                code, count_text, status, min(elements, key=lambda element: element.acked_at)
             )
             fields = {"count": len(elements), "acknowledged": acknowledged}
             violations.append(replace(violation, fields=fields))
@@ -153,8 +158,11 @@ class LostWritesChecker:
             headline = f"{len(duplicated):,} {subject} present more than once"
             causes.append(f"{headline}: {_format_elements(duplicated)}")
             violations.append(
-                _explain_duplicate(headline, min(duplicated, key=lambda e: e.reads[0].invoke.index))
+                _explain_duplicate(
+                    headline, min(duplicated, key=lambda element: element.reads[0].invoke.index)
+                )
             )
+
         no_adds = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("nothing was added", operation="add")
         unknown_reason = None if acknowledged else no_adds
         violations = violations[:1] if absent else violations
@@ -215,9 +223,12 @@ def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
     ordered = sorted(elements, key=lambda element: element.acked_at)
     acked_at = ordered[0].acked_at
     has_many_sets = len({element.key for element in ordered}) > 1
-    text = formatting.join_truncated(
-        formatting.format_value(e.value) + f" of set {e.key}" * has_many_sets for e in ordered
-    )
+
+    def format_element(element: _AnomalousElement) -> str:
+        value = formatting.format_value(element.value)
+        return f"{value} of set {element.key}" if has_many_sets else value
+
+    text = formatting.join_truncated(map(format_element, ordered))
     return (
         text if acked_at < 0 else f"{text}, the first acknowledged at {format_duration(acked_at)}"
     )

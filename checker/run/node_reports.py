@@ -138,7 +138,7 @@ def _explain_two_leaders(history: History, term: int, first: Op, second: Op) -> 
     """Build the finding and excerpt for two nodes that both claimed to lead `term`."""
 
     def format_claim(op: Op) -> str:
-        when = f"at {format_duration(op.time)}, " * history.is_timed
+        when = f"at {format_duration(op.time)}, " if history.is_timed else ""
         return f"{when}{op.node} reported that it leads term {term}"
 
     message = f"{first.node} and {second.node} both led term {term}"
@@ -180,8 +180,8 @@ class ForbiddenLogChecker:
             _explain_log_match(str(op.node), match)
             for op, match in _decode_values(ops, _LogMatch)
             if not any(
-                it.node == op.node and it.start < match.at and match.last_at <= it.end
-                for it in periods
+                period.node == op.node and period.start < match.at and match.last_at <= period.end
+                for period in periods
             )
         ]
         return _build_result(history, reports, {}, ops)
@@ -240,8 +240,11 @@ def _explain_failed_assertion(node: str, assertion: _TimedAssertion) -> _NodeFin
     outcome = "was reached" if assertion.kind == UNREACHABLE else "failed"
     subject = "unreachable code" if assertion.kind == UNREACHABLE else "assertion"
     name = f'the {subject} "{assertion.message}"'
-    lines = [f"{assertion.kind} at {assertion.where}"] * bool(assertion.where)
-    lines += [f"details: {assertion.details}"] * bool(assertion.details)
+    lines = []
+    if assertion.where:
+        lines.append(f"{assertion.kind} at {assertion.where}")
+    if assertion.details:
+        lines.append(f"details: {assertion.details}")
     code = (
         FindingCode.UNREACHABLE_REACHED
         if assertion.kind == UNREACHABLE
@@ -325,8 +328,9 @@ def _add_excerpt_context(history: History, excerpt: LogExcerpt, *repeats: LogExc
     when += format_fault_context(
         find_fault_intervals(history), excerpt.time, excerpt.time, node=excerpt.node
     )
-    others = [
-        f"the same failure occurred on {', '.join(repeat.node for repeat in repeats)}"
-    ] * bool(repeats)
-    sentence = excerpt.sentence + when * history.is_timed
-    return replace(excerpt, sentence=sentence, lines=(*excerpt.lines, *others))
+    sentence = excerpt.sentence + when if history.is_timed else excerpt.sentence
+    lines = list(excerpt.lines)
+    if repeats:
+        nodes = ", ".join(repeat.node for repeat in repeats)
+        lines.append(f"the same failure occurred on {nodes}")
+    return replace(excerpt, sentence=sentence, lines=tuple(lines))

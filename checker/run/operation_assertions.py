@@ -1,4 +1,4 @@
-"""Judge the errors of custom operations: each is expected, excused, a question or a violation.
+"""Classify the errors of custom operations: each is expected, excused, a question or a violation.
 
 The rules are under "Outcomes of operations" and "Excused errors" in docs/reference/services.md.
 """
@@ -98,7 +98,7 @@ class OperationAssertionChecker:
         self._is_python = is_python
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Judge each completed operation. `data["excused"]` counts the errors by their excuse."""
+        """Check each completed operation. `data["excused"]` counts the errors by their excuse."""
         calls = [call for call in history.calls if call.completion]
         checks = Counter[str]()
         for call in calls:
@@ -109,6 +109,7 @@ class OperationAssertionChecker:
             if (code := self._find_problem(call.last_op, has_checks=checks[call.invoke.f] > 0))
         }
         errors = [call for call in calls if call.invoke.index in codes]
+
         windows = FaultWindows(history, self._recovery_time)
         excuses = self._find_excuses(errors, calls, windows, self._find_damaged_calls(history))
         false_assertions = [call for call in errors if call.last_op.code == ASSERTION_FAILED]
@@ -118,13 +119,17 @@ class OperationAssertionChecker:
                 codes[call.invoke.index] = FindingCode.OPERATION_ASSERTION_UNDECIDED
                 excuses.pop(call.invoke.index, None)
         errors = [call for call in errors if call.invoke.index not in excuses]
+
         data = _summarize(checks.total(), excuses.values())
         if failed:
             data["failed"] = len(failed)
             return result_from_violations(history, [_explain_assertions(failed)], data)
-        groups = group_by(errors, lambda it: (codes[it.invoke.index], it.invoke.f, it.last_op.code))
+        groups = group_by(
+            errors, lambda call: (codes[call.invoke.index], call.invoke.f, call.last_op.code)
+        )
         findings = tuple(
-            self._ask(code, group, windows, calls[-1]) for (code, *_), group in groups.items()
+            self._explain_errors(code, group, windows, calls[-1])
+            for (code, *_), group in groups.items()
         )
         if findings:
             message = "; ".join(finding.message for finding in findings)
@@ -138,7 +143,7 @@ class OperationAssertionChecker:
         """Yield a gap for each operation that never got as far as its last `expect`."""
         for name, operation in self._operations.items():
             checks = (
-                get_operation_report(it.last_op).checks for it in calls if it.invoke.f == name
+                get_operation_report(call.last_op).checks for call in calls if call.invoke.f == name
             )
             if operation.expectation_count and operation.expectation_count not in checks:
                 yield Gap(
@@ -195,7 +200,9 @@ class OperationAssertionChecker:
     ) -> dict[int, ErrorExcuse]:
         """Return the excuse of each of `errors` that has one, by the index of its invocation."""
         outages = find_node_outages(calls) if errors else ()
-        startup = {call.invoke.index for it in outages if it.is_startup for call in it.calls}
+        startup = {
+            call.invoke.index for outage in outages if outage.is_startup for call in outage.calls
+        }
         excuses = dict[int, ErrorExcuse]()
         timeouts = list[Call]()
         forbidden = list[Call]()
@@ -233,13 +240,15 @@ class OperationAssertionChecker:
             and not _persists_for_a_value(timeouts, calls)
         )
 
-    def _ask(
+    def _explain_errors(
         self, code: FindingCode, calls: Sequence[Call], windows: FaultWindows, last_call: Call
     ) -> Finding:
         """Return the finding for operations that have the same name and error code."""
         op = calls[0].last_op
         parts = op.error if isinstance(op.error, list | tuple) else [op.code or op.type]
-        error = ": ".join(map(str, parts[op.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION) :]))
+        if op.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
+            parts = parts[1:]  # Omit the code.
+        error = ": ".join(map(str, parts))
         times = "once" if len(calls) == 1 else f"{len(calls):,} times, first"
         summary = _SUMMARIES[code]
         remedy = suggest_remedy(code, op, is_python=self._is_python)
@@ -296,7 +305,7 @@ def _is_stall(timeout: Call, calls: Sequence[Call]) -> bool:
     start = timeout.invoke.time + margin
     end = timeout.end_time - margin
     return not any(
-        start <= it.invoke.time and it.end_time <= end and was_served(it) for it in calls
+        start <= call.invoke.time and call.end_time <= end and was_served(call) for call in calls
     )
 
 
@@ -308,13 +317,16 @@ def _persists_for_a_value(errors: Sequence[Call], calls: Sequence[Call]) -> bool
     streaks: dict[tuple[str, str, str], list[Call]] = {}
     for call in calls:
         fields = call.result if isinstance(call.result, dict) else {}
-        for key in ((call.invoke.f, name, repr(value)) for name, value in fields.items()):
+        for name, value in fields.items():
+            key = call.invoke.f, name, repr(value)
             if call.invoke.index in indexes:
                 streaks.setdefault(key, []).append(call)
             elif was_served(call):
                 streaks.pop(key, None)
     return any(
-        streak[0].end_time <= streak[-1].invoke.time for streak in streaks.values() if streak[1:]
+        streak[0].end_time <= streak[-1].invoke.time
+        for streak in streaks.values()
+        if len(streak) > 1
     )
 
 

@@ -113,16 +113,12 @@ class PropertyChecker:
         last = conclusion.evaluation
         data: dict[str, Any] = {"evaluated": monitor.evaluated, "failed_queries": monitor.failed}
         if last and assessment.status is AssessmentStatus.WRONG:
-            question = find_unclassified_dependency(history, assessment.code)
-            if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
-                question = question or self._question_expiry(history, timeline, assessment)
-                question = question or self._question_user(log, last, assessment)
-                question = question or _question_page(history, log, assessment, answered)
-            if not question and may_be_waiting(prop, assessment):
-                question = _question_hang(prop, assessment)
-            if question:
+            if question := self._question_wrong_answer(
+                history, log, timeline, answered, last, assessment
+            ):
                 return CheckResult.unknown(question, data)
             return self._explain_violation(history, last, assessment, data)
+
         gap = (
             find_missing_evidence(prop, last, log, monitor.compared, evaluations) if last else None
         )
@@ -140,6 +136,28 @@ class PropertyChecker:
         if outages and (question := self._question_outages(history, outages, total)):
             return CheckResult.unknown(question, data)
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
+
+    def _question_wrong_answer(
+        self,
+        history: History,
+        log: OperationLog,
+        timeline: _Timeline,
+        answered: list[tuple[Evaluation, Assessment]],
+        last: Evaluation,
+        assessment: Assessment,
+    ) -> Finding | None:
+        """Return a finding if the wrong answer of the `last` evaluation may not be a violation."""
+        question = find_unclassified_dependency(history, assessment.code)
+        if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
+            question = (
+                question
+                or self._question_expiry(history, timeline, assessment)
+                or self._question_user(log, last, assessment)
+                or _question_page(history, log, assessment, answered)
+            )
+        if not question and may_be_waiting(self._property, assessment):
+            return _question_hang(self._property, assessment)
+        return question
 
     def _question_expiry(
         self, history: History, timeline: _Timeline, loss: Assessment
@@ -183,20 +201,24 @@ class PropertyChecker:
         """Return a finding unless a fault, the start-up or a stall excuses each unserved query."""
         windows = FaultWindows(history, self._recovery_time)
         startup_time = self._recovery_time or DEFAULT_RECOVERY_TIME
-        unexcused = [
-            (evaluation, assessment)
-            for served, outage in outages.items()
-            if not self._is_slow_recovery(windows, outage[0][0], is_first=not served)
-            for evaluation, assessment in outage
-            if not windows.overlaps(evaluation.asked, evaluation.returned)
-            and (served or evaluation.asked > startup_time)
-        ]
-        are_timeouts = all(it.failure is QueryFailure.TIMEOUT for _, it in unexcused)
+        unexcused = []
+        for served_count, outage in outages.items():
+            first_evaluation, _ = outage[0]
+            if self._is_slow_recovery(windows, first_evaluation, is_first=not served_count):
+                continue
+            for evaluation, assessment in outage:
+                is_startup = not served_count and evaluation.asked <= startup_time
+                if not is_startup and not windows.overlaps(evaluation.asked, evaluation.returned):
+                    unexcused.append((evaluation, assessment))
+
+        are_timeouts = all(
+            assessment.failure is QueryFailure.TIMEOUT for _, assessment in unexcused
+        )
         allowed = 1 + int(LIVE_TIMEOUT_SHARE * total) if self._is_live and are_timeouts else 0
         if len(unexcused) <= allowed:
             return None
         evaluation, assessment = unexcused[0]
-        delays = [windows.measure_time_since_fault(it.asked) for it, _ in unexcused]
+        delays = [windows.measure_time_since_fault(failed.asked) for failed, _ in unexcused]
         remedy = assessment.remedy
         if all(delays):
             remedy += (
@@ -271,6 +293,7 @@ class PropertyChecker:
             cause += f" on {evaluation.node}"
             headline += f" on {evaluation.node}"
         rule = ConsistencyRule(failure.code, failure.label, headline)
+
         related = _find_related_calls(history.calls, failure)
         if failure.related_values:
             data = data | {"offending_values": list(failure.related_values[:MAX_OFFENDING_VALUES])}
@@ -289,6 +312,7 @@ class PropertyChecker:
             return result_from_violations(
                 history, [Violation(rule, cause + fault_context + hint, fields=fields)], data
             )
+
         if failure.hint:  # The summary of a run shows the headline instead of the cause.
             data = data | {"warning": "; ".join(filter(None, (failure.hint, data.get("warning"))))}
         first, *others = related[: MAX_LISTED_VALUES + 1]
@@ -316,10 +340,13 @@ def _question_page(
             return None
         if earlier.status is AssessmentStatus.HOLDS and earlier.compared > page.size:
             return None
+
     calls = log.calls(page.operation)
     acknowledged = [call for call in calls if call.is_ok and call.end_time <= evaluation.asked]
     lost = {equality_key(value) for value in latest.related_values}
-    missing = [c for c in acknowledged if equality_key(get_fields(c).get(page.field)) in lost]
+    missing = [
+        call for call in acknowledged if equality_key(get_fields(call).get(page.field)) in lost
+    ]
     fault_times = [time for period in find_disturbed_periods(history) for time in period]
     count = latest.missing_count or int(latest.distance)
     if not has_stopped_growing(acknowledged, count, missing, fault_times):

@@ -200,7 +200,9 @@ class RecoveryAnalysis:
                 self._attempts.append(_Attempt(call.invoke, call.completion, node, served))
         self._by_f = group_by(self._attempts, lambda attempt: attempt.invoke.f)
         # Failures before the first response belong to the start of the system.
-        self._serving_since = next((a.invoke.time for a in self._attempts if a.served), 0)
+        self._serving_since = next(
+            (attempt.invoke.time for attempt in self._attempts if attempt.served), 0
+        )
 
     @cached_property
     def disruptions(self) -> list[Disruption]:
@@ -219,8 +221,10 @@ class RecoveryAnalysis:
                 if self._has_tried_every_node(disruption, attempts):
                     found.append(replace(disruption, is_overdue=is_overdue))
         return [
-            replace(one, is_over=True) if any(_ends_with(one, other) for other in found) else one
-            for one in found
+            replace(disruption, is_over=True)
+            if any(_ends_with(disruption, other) for other in found)
+            else disruption
+            for disruption in found
         ]
 
     def find_lasting_changes(self, *, allow_late_recovery: bool) -> Iterator[Disruption]:
@@ -268,6 +272,7 @@ class RecoveryAnalysis:
             is_awaited = not group.f and group.node not in self._damaged_nodes
             if is_awaited and not _count_served(self._after(attempts)):
                 return True
+
         before = self._before(self._attempts)
         failure_rate = 1 - _count_served(before) / len(before) if before else 0
         recent = self._attempts[-RECENT_REQUESTS:]
@@ -285,11 +290,18 @@ class RecoveryAnalysis:
 
         Returns None if no request was served after that fault.
         """
-        last_failure = max((d.last_failure for d in self.disruptions), default=self.faults_end)
-        ends = [a.completion.time for a in self._after(self._attempts) if a.served]
+        last_failure = max(
+            (disruption.last_failure for disruption in self.disruptions), default=self.faults_end
+        )
+        ends = [
+            attempt.completion.time for attempt in self._after(self._attempts) if attempt.served
+        ]
         if not ends:
             return None
-        return min((t for t in ends if t >= last_failure), default=last_failure) - self.faults_end
+        return (
+            min((end for end in ends if end >= last_failure), default=last_failure)
+            - self.faults_end
+        )
 
     def is_upper_bound(self) -> bool:
         """Return whether the system may have recovered unobserved, while clients were idle."""
@@ -331,7 +343,7 @@ class RecoveryAnalysis:
         standard: OutcomeStandard,
         since: Nanos,
     ) -> Iterator[Disruption]:
-        """Apply the rule to those of a group's requests that were sent at `since` or later."""
+        """Yield the periods since `since` in which a group's requests fell short of `standard`."""
         sent = _sent_since(attempts, since)
         times = [attempt.invoke.time for attempt in sent]
         outcomes = [not is_bad(attempt) for attempt in sent]
@@ -349,7 +361,10 @@ class RecoveryAnalysis:
                 is_total=is_total,
                 is_over=period.is_over,
                 is_overdue=period.is_overdue,
-                last_served=max((a.completion.time for a in earlier if not is_bad(a)), default=0),
+                last_served=max(
+                    (attempt.completion.time for attempt in earlier if not is_bad(attempt)),
+                    default=0,
+                ),
                 next_served=sent[stop].completion.time if stop < len(sent) else 0,
             )
 
@@ -364,6 +379,7 @@ class RecoveryAnalysis:
         scopes += self._group_by_node()
         for group, attempts in scopes:
             yield group, attempts, self._require_half(attempts)
+
         for scope, attempts in scopes:
             peers = [*self._before(attempts), *self._after(attempts)] if self._faults else attempts
             if not (scope.f and _count_served(peers)):
@@ -371,7 +387,9 @@ class RecoveryAnalysis:
             keys = self._group_by_key(scope, attempts)
             for group, sent in keys.items():
                 # A key that was never written may be rejected as unknown.
-                exists = any(a.served or is_outage_error(a.completion) for a in sent)
+                exists = any(
+                    attempt.served or is_outage_error(attempt.completion) for attempt in sent
+                )
                 if exists and len(sent) - _count_served(sent) >= MIN_FAILURES:
                     usual = _estimate_usual_share(peers, self._after(sent), _is_unserved)
                     significance = SIGNIFICANCE / (len(keys) * len(sent))
@@ -401,7 +419,11 @@ class RecoveryAnalysis:
 
         kept = []
         for sent in group_by(attempts, find_phase).values():
-            served = [a for a in sent if a.served and a.node not in self._damaged_nodes]
+            served = [
+                attempt
+                for attempt in sent
+                if attempt.served and attempt.node not in self._damaged_nodes
+            ]
             turns = {
                 node: range(turn[0].invoke.time, turn[-1].invoke.time + 1)
                 for node, turn in group_by(served, lambda attempt: attempt.node).items()
@@ -428,7 +450,10 @@ class RecoveryAnalysis:
         by_node = group_by(self._attempts, lambda attempt: attempt.node)
         nodes = {*self._placement.nodes, *by_node} - {""}
         evidence = [event.evidence for event in nemesis_events(self._nemesis)]
-        if len(nodes) < 2 or sum(e.get("removed", 0) - e.get("added", 0) for e in evidence) > 0:
+        if (
+            len(nodes) < 2
+            or sum(counts.get("removed", 0) - counts.get("added", 0) for counts in evidence) > 0
+        ):
             return
         if len(self._before(self._attempts)) < MIN_SAMPLE * len(nodes):
             idle = nodes - _find_serving_nodes(self._after(self._attempts)) - self._damaged_nodes
@@ -437,6 +462,7 @@ class RecoveryAnalysis:
                 if late and all(is_server_error(attempt.completion) for attempt in late):
                     yield RequestGroup(node=min(idle)), late
             return
+
         common = [
             f
             for f, attempts in self._by_f.items()
@@ -446,9 +472,15 @@ class RecoveryAnalysis:
         if not common:
             return
         for node in sorted(nodes):
-            yield RequestGroup(node=node), [a for a in by_node[node] if a.invoke.f in common]
+            yield (
+                RequestGroup(node=node),
+                [attempt for attempt in by_node[node] if attempt.invoke.f in common],
+            )
             for f in common:
-                yield RequestGroup(f, node), [a for a in by_node[node] if a.invoke.f == f]
+                yield (
+                    RequestGroup(f, node),
+                    [attempt for attempt in by_node[node] if attempt.invoke.f == f],
+                )
 
     def _group_by_key(
         self, scope: RequestGroup, attempts: Sequence[_Attempt]
@@ -479,7 +511,11 @@ class RecoveryAnalysis:
 
     def _find_lasting_rejections(self, f: str) -> Iterator[Disruption]:
         """Yield the rejections that ended an operation's successes, for all or for old values."""
-        answered = [a for a in self._by_f[f] if a.completion.type == OK or _is_rejected(a)]
+        answered = [
+            attempt
+            for attempt in self._by_f[f]
+            if attempt.completion.type == OK or _is_rejected(attempt)
+        ]
         if all(map(_is_rejected, answered)):
             return
         # The share of successes may fall gradually, as when ever more records have expired.
@@ -491,10 +527,13 @@ class RecoveryAnalysis:
         for found in self._compare(symptom, RequestGroup(f), answered, _is_rejected, standard, 0):
             if not found.is_over:
                 yield found
+
         for reference in self._references:
             if reference.f != f:
                 continue
-            fault_free = [a for a in answered if not self._spans_fault(reference, a)]
+            fault_free = [
+                attempt for attempt in answered if not self._spans_fault(reference, attempt)
+            ]
             is_bad = _unless_seen_in(fault_free, _is_rejected)
             for group, old in self._group_by_age(reference, self._after(answered)):
                 values = {reference.value_of(attempt.invoke) for attempt in old}
@@ -514,13 +553,17 @@ class RecoveryAnalysis:
 
     @cached_property
     def _relapsed(self) -> set[str]:
-        """The operations that had one after a fault had ended, and the system had served again."""
+        """The operations with an unserved step after a fault had ended and service had resumed."""
         names = set()
         disturbed = merge_intervals(find_disturbed_periods(self._nemesis))
         next_starts = [*(start for start, _ in disturbed[1:]), sys.maxsize]
         for (_, end), next_start in zip(disturbed, next_starts, strict=False):
-            calm = [a for a in _sent_since(self._attempts, end) if a.completion.time < next_start]
-            ends = (a.completion.time for a in calm if not _has_unserved_step(a))
+            calm = [
+                attempt
+                for attempt in _sent_since(self._attempts, end)
+                if attempt.completion.time < next_start
+            ]
+            ends = (attempt.completion.time for attempt in calm if not _has_unserved_step(attempt))
             resumed = _sent_since(calm, min(ends, default=sys.maxsize))
             names |= {attempt.invoke.f for attempt in resumed if _has_unserved_step(attempt)}
         return names

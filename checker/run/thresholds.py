@@ -108,7 +108,9 @@ class ThresholdChecker(StagedChecker):
             return
         reasons = [*map(str, shortfalls), *_describe_timeouts(history)]
         message = f"too little observed: {'; '.join(reasons)}"
-        remedy = suggest_lower_thresholds({it.key: min(it.counts.values()) for it in shortfalls})
+        remedy = suggest_lower_thresholds(
+            {shortfall.key: min(shortfall.counts.values()) for shortfall in shortfalls}
+        )
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         finding = FindingCode.TOO_FEW_OPERATIONS.finding(
             message, remedy=remedy, succeeded=dict(succeeded)

@@ -51,7 +51,9 @@ def find_value_references(calls: Sequence[Call]) -> Iterator[ValueReference]:
     acknowledged: dict[tuple[str, str], dict[FieldValue, Nanos]] = {}
     for call in calls:
         invocations.setdefault(call.invoke.f, []).append(call.invoke)
-        for name, value in scalar_fields(call.last_op).items() if call.is_ok else ():
+        if not call.is_ok:
+            continue
+        for name, value in scalar_fields(call.last_op).items():
             times = acknowledged.setdefault((call.invoke.f, name), {})
             times[value] = min(times.get(value, call.end_time), call.end_time)
     for f, ops in invocations.items():
