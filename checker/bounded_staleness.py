@@ -186,9 +186,8 @@ class BoundedStalenessChecker(StagedChecker):
             ]
             result = result_for_invalid_keys(anomalies, len(invalid), data)
             limit = budget.exceeded_limit()
-            yield replace(
-                result, omitted=(Detail.MINIMIZATION,) * bool(limit), omitted_because=limit
-            )
+            omitted = (Detail.MINIMIZATION,) if limit else ()
+            yield replace(result, omitted=omitted, omitted_because=limit)
         elif not scheduler.undecided:
             yield CheckResult(Verdict.VALID, None, data)
         else:
@@ -296,14 +295,14 @@ class _KeyStalenessCheck:
                 RecentVersionsModel(self._model, max_versions), ops, verdict, budget
             )
             return replace(base_anomaly, description=f"{base_anomaly.description}; {limit_text}")
-        last = max(conflict.ops[:2], key=lambda op: op.ret if op.is_certain else -1)
+
+        newer, older = conflict.ops[:2]  # `newer` returned before `older` was called.
+        last = max(newer, older, key=lambda op: op.ret if op.is_certain else -1)
         explanation = counters_and_lists.explain_violation(self._history, conflict, last)
-        if conflict.ops[1].f != "read":
+        if older.f != "read":
             return self._build_rule_anomaly(WRITES_REORDERED, explanation, last)
         count = next(
-            lag.versions
-            for lag in _find_lagging_reads(self.observations)
-            if lag.read == conflict.ops[1]
+            lag.versions for lag in _find_lagging_reads(self.observations) if lag.read == older
         )
         lag_text = f"{pluralize(count, 'version')} behind, but {limit_text}"
         explanation = replace(explanation, sentence=f"{explanation.sentence}: {lag_text}")
@@ -312,7 +311,7 @@ class _KeyStalenessCheck:
                 FindingCode.TOO_MANY_VERSIONS_BEHIND, "too far behind", f"a read was {lag_text}"
             ),
             explanation,
-            conflict.ops[1],
+            older,
         )
 
     def _explain_non_monotonic(self, lag: ReadLag, budget: CheckBudget) -> Anomaly:
@@ -397,7 +396,9 @@ def _find_lagging_reads(observations: Sequence[VersionObservation]) -> Iterator[
     began. `observations` are `(version number, operation)` pairs, sorted by return time.
     """
     maxima = running_max(observations, lambda entry: entry[0])
-    for version, read in (entry for entry in observations if entry[1].f == "read"):
+    for version, read in observations:
+        if read.f != "read":
+            continue
         returned_count = bisect_left(observations, read.call, key=lambda entry: entry[1].ret)
         first_newer = bisect_right(maxima, version, key=lambda entry: entry[0])
         if first_newer < returned_count:
@@ -451,9 +452,10 @@ def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> S
     """
     if type(model) is not CasRegisterModel:
         return None
-    writes = {value_key(w.written_value): w for w in ops if w.f in ("write", "cas")}
-    if len(writes) != sum(w.f in ("write", "cas") for w in ops) or value_key(None) in writes:
+    writes = {value_key(op.written_value): op for op in ops if op.f in ("write", "cas")}
+    if len(writes) != sum(op.f in ("write", "cas") for op in ops) or value_key(None) in writes:
         return None
+
     write_positions: dict[Any, int] = {}
     read_positions: dict[Any, int] = {}
     for op in ops:
@@ -467,17 +469,16 @@ def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> S
         else:
             value = value_key(op.result)
             read_positions[value] = min(position, read_positions.get(value, position))
+
     read_positions.pop(value_key(None), None)
     sort_keys = {
-        **{v: (position, 1) for v, position in read_positions.items()},
-        **{v: (position, 0) for v, position in write_positions.items()},
+        **{value: (position, 1) for value, position in read_positions.items()},
+        **{value: (position, 0) for value, position in write_positions.items()},
     }
     is_known = sort_keys.keys() <= writes.keys() and len(set(sort_keys.values())) == len(sort_keys)
-    return (
-        _build_chain(ops, writes, sorted(sort_keys, key=lambda v: sort_keys[v]))
-        if is_known
-        else None
-    )
+    if not is_known:
+        return None
+    return _build_chain(ops, writes, sorted(sort_keys, key=lambda value: sort_keys[value]))
 
 
 def _build_chain(

@@ -25,8 +25,11 @@ def find_ambiguous_null(
     Returns:
         An unknown result if that removes the violation, or None if `result` stands.
     """
-    for word in history.possible_nulls if result.verdict == Verdict.INVALID else ():
-        if (first := next((i for i, op in enumerate(history) if op.value == word), None)) is None:
+    if result.verdict != Verdict.INVALID:
+        return None
+    for word in history.possible_nulls:
+        first = next((i for i, op in enumerate(history) if op.value == word), None)
+        if first is None:
             continue
         ops = [replace(op, value=None) if op.value == word else op for op in history]
         stages = iter_check_stages(checker, History(ops, is_timed=history.is_timed), budget)

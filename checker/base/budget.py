@@ -44,7 +44,7 @@ ENFORCEMENT_INTERVAL_S = 0.025  # CPU time between two tests for an overrun.
 # The wall-clock limit is a multiple of the CPU time limit, plus a margin.
 WALL_CLOCK_FACTOR = 10
 WALL_CLOCK_MARGIN: Nanos = 120 * SECOND
-WALL_CLOCK_GRACE: Nanos = 10 * SECOND  # For a search to stop by itself after that limit.
+WALL_CLOCK_GRACE: Nanos = 10 * SECOND  # For a search to stop cleanly after that limit.
 MEMORY_POLL_INTERVAL: Nanos = 10 * MS  # Reading the memory usage is slower than reading a clock.
 
 _SIZE_PATTERN = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)I?B?")
@@ -239,7 +239,7 @@ def run_within_limits(budget: TimeBudget, fn: Callable[[], T]) -> T:
         # An interrupted import would leave a broken module behind.
         while frame and not frame.f_code.co_filename.startswith("<frozen importlib"):
             if frame.f_code is call.__code__:
-                # A search that has just grown a table gets one interval to stop by itself.
+                # A search that has just grown a table gets one interval to stop cleanly.
                 if (overrun := budget.find_overrun()) and previous_overrun:
                     raise LimitExceeded(overrun)
                 previous_overrun = overrun
@@ -278,11 +278,11 @@ def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> Ch
     >>> with_limit_hint(result, "wait", "buy more").findings[0].remedy
     'To allow more memory, buy more.'
     """
-    findings = tuple(
-        replace(it, remedy=f"{hint}.") if (hint := _select_hint(it, time_hint, memory_hint)) else it
-        for it in result.findings
-    )
-    return replace(result, findings=findings)
+    findings = []
+    for finding in result.findings:
+        hint = _select_hint(finding, time_hint, memory_hint)
+        findings.append(replace(finding, remedy=f"{hint}.") if hint else finding)
+    return replace(result, findings=tuple(findings))
 
 
 def format_limit_hint(finding: Finding, time_hint: str, memory_hint: str) -> str:

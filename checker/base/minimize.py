@@ -31,8 +31,12 @@ def minimize_subset(
         chunks = []
         while pending:
             chunk = pending.pop(0)
-            halves = [half for half in (chunk[: len(chunk) // 2], chunk[len(chunk) // 2 :]) if half]
-            for half in reversed(halves) if len(chunk) > 1 else ():
+            if len(chunk) == 1:
+                chunks.append(chunk)
+                continue
+            middle = len(chunk) // 2
+            halves = [chunk[:middle], chunk[middle:]]
+            for half in reversed(halves):
                 if is_sufficient(list(chain(*chunks, half, *pending))):
                     halves = [half]
                     break

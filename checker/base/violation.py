@@ -141,15 +141,13 @@ def result_from_violations(
         headline: The result's one-line summary. Defaults to that of the first violation.
     """
     if not violations:
-        return (
-            CheckResult.unknown(unknown_reason, data)
-            if unknown_reason
-            else CheckResult(Verdict.VALID, None, data)
-        )
+        if unknown_reason:
+            return CheckResult.unknown(unknown_reason, data)
+        return CheckResult(Verdict.VALID, None, data)
+
     anomalies: tuple[Anomaly, ...] = ()
-    if history is not None and (
-        plottable := [violation for violation in violations if violation.culprit]
-    ):
+    plottable = [violation for violation in violations if violation.culprit]
+    if history is not None and plottable:
         faults = find_fault_and_epoch_intervals(history)
         anomalies = tuple(build_anomaly(history, violation, faults) for violation in plottable)
     first = violations[0]
@@ -226,11 +224,14 @@ def build_anomaly(
     detected_at = violation.detected_at
     assert culprit is not None
     calls = [*violation.related, culprit]
-    detected_time = (
-        max(culprit.end_time, history.ops[detected_at].time)
-        if detected_at >= 0
-        else culprit.end_time
-    )
+    detected_time = culprit.end_time
+    observations: tuple[int, ...] = ()
+    if detected_at >= 0:
+        detection = history.ops[detected_at]
+        detected_time = max(detected_time, detection.time)
+        if detection.process == WATCH:
+            observations = (history.op_index(detected_at),)
+
     start = min(call.invoke.time for call in calls)
     end = max(detected_time, *(call.end_time for call in calls))
     key = UNSET if violation.all_keys else culprit.invoke.key
@@ -241,6 +242,7 @@ def build_anomaly(
         if violation.all_keys or values_equal(call.invoke.key, key)
     )
     indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
+
     if violation.lost_write is None:
         fault_suffix = format_fault_context(
             faults, start, detected_time, node=culprit.invoke.node, timed=history.is_timed
@@ -250,6 +252,7 @@ def build_anomaly(
         fault_suffix, until = _describe_acknowledgement(
             violation.lost_write, faults, timed=history.is_timed
         )
+
     return Anomaly(
         description=violation.message + fault_suffix,
         violating_op=culprit.invoke.index,
@@ -258,9 +261,7 @@ def build_anomaly(
         window=(start, end),
         edges=tuple(edge for edge in violation.edges if edge.source != edge.target),
         key=None if key is UNSET else key,
-        observations=(history.op_index(detected_at),)
-        if detected_at >= 0 and history.ops[detected_at].process == WATCH
-        else (),
+        observations=observations,
         violation_label=violation.rule.name,
         position_labels=tuple(violation.position_labels),
         notes=tuple(violation.notes),

@@ -82,6 +82,7 @@ def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
                 f"{gap_name}"
             )
             unknown_reason = replace(expired.limit, message=message)
+
     earliest = sorted(
         analysis.discrepancies.earliest.values(),
         key=lambda found: list(HEADLINES).index(found.guarantee),
@@ -235,7 +236,8 @@ class _RevisionReplay:
                 is_complete = tentative is None and self._store.revision == self._last_revision
                 from_watches = self._watches.compare_with_log(self._store.log)
                 deferred = [found for found in from_watches if not self._add_if_certain(found)]
-                deferred += self._check_timing() if is_complete else ()
+                if is_complete:
+                    deferred += self._check_timing()
                 if self._discrepancies.earliest or not deferred:
                     assert self._discrepancies.earliest or is_complete
                     return

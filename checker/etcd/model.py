@@ -70,13 +70,15 @@ class EtcdModel:
                 if is_unbounded
                 else bisect_left(self._sorted_keys, request.end, first)
             )
-            keys = self._sorted_keys[
-                first : min(end, first + request.limit) if request.limit > 0 else end
-            ]
-            kvs = [self.kvs[key] for key in keys]
-            count = end - first
+            count = end - first  # The count ignores the limit.
+            if request.limit > 0:
+                end = min(end, first + request.limit)
+            kvs = [self.kvs[key] for key in self._sorted_keys[first:end]]
+        elif request.start in self.kvs:
+            kvs = [self.kvs[request.start]]
+            count = 1
         else:
-            kvs, count = ([self.kvs[request.start]], 1) if request.start in self.kvs else ([], 0)
+            return _EMPTY_RESULT
         if request.keys_only:
             kvs = [replace(kv, value=ValueOrHash()) for kv in kvs]
         return RangeResponse(tuple(kvs), count) if count else _EMPTY_RESULT

@@ -54,6 +54,7 @@ class EtcdResponseChecker:
             return self._compare_range(
                 "range", op_id, revision, store.read_range(request), output.range
             )
+
         missing = self.find_missing_lease(request, revision)
         expected = store.apply(request)
         if output.persisted or output.partial_response:
@@ -72,6 +73,7 @@ class EtcdResponseChecker:
                 return EtcdDiscrepancy(
                     "lease", revision, message, (op_id, *revoke_ids), is_certain=is_certain
                 )
+
         if store.revision == revision:
             return None
         key, value = store.log[-1][0].effect
@@ -90,24 +92,27 @@ class EtcdResponseChecker:
         """Return how a transaction's recorded response differs from the model's, or None."""
         if expected == actual:
             return None
-        results = expected.results or (), actual.results or ()
+        expected_results = expected.results or ()
+        actual_results = actual.results or ()
         if expected.failure != actual.failure:
             message = (
                 f"a transaction that was answered at revision {revision} took the wrong branch"
             )
             key = txn.conditions[0].key if txn.conditions else None
-            texts = ["failure" if outcome.failure else "success" for outcome in (expected, actual)]
-        elif len(results[0]) != len(results[1]):
+            want = "failure" if expected.failure else "success"
+            got = "failure" if actual.failure else "success"
+        elif len(expected_results) != len(actual_results):
             message = f"a transaction at revision {revision} has the wrong number of results"
             key = None
-            texts = [str(len(items)) for items in results]
+            want = str(len(expected_results))
+            got = str(len(actual_results))
         else:
-            pairs = zip(*results, strict=True)
+            pairs = zip(expected_results, actual_results, strict=True)
             discrepancies = (
                 self._compare_range("transaction", op_id, revision, *pair) for pair in pairs
             )
             return next(filter(None, discrepancies), None)
-        return EtcdDiscrepancy("transaction", revision, message, (op_id,), key, texts[0], texts[1])
+        return EtcdDiscrepancy("transaction", revision, message, (op_id,), key, want, got)
 
     def _compare_range(
         self,
@@ -134,9 +139,8 @@ class EtcdResponseChecker:
                 is_certain = None
                 if writer is not None and got and got.mod_revision <= want.mod_revision:
                     # Only its version depends on what happened before that write.
-                    is_certain = (
-                        not kv_matches(want, EtcdKeyValue(key, got.value, got.mod_revision)) or None
-                    )
+                    if not kv_matches(want, EtcdKeyValue(key, got.value, got.mod_revision)):
+                        is_certain = True
                 ops = (op_id,) if writer in (None, op_id) else (op_id, writer)
                 message = (
                     f"a read of key {quote_text(key)} returned the wrong result at revision "
@@ -152,12 +156,14 @@ class EtcdResponseChecker:
                     format_kv(got),
                     is_certain,
                 )
+
         for name in ("count", "deleted"):
-            texts = [str(getattr(result, name)) for result in (expected, actual)]
-            if texts[0] != texts[1]:
+            expected_text = str(getattr(expected, name))
+            actual_text = str(getattr(actual, name))
+            if expected_text != actual_text:
                 message = f"the {name!r} field is wrong in a response at revision {revision}"
                 return EtcdDiscrepancy(
-                    guarantee, revision, message, (op_id,), None, texts[0], texts[1]
+                    guarantee, revision, message, (op_id,), None, expected_text, actual_text
                 )
         return None
 
@@ -176,19 +182,20 @@ class EtcdResponseChecker:
         for step in request.branch(self._store.has_false_condition(request)):
             if step.type != PUT or not (lease := step.put.lease):
                 continue
-            revocations = [
-                (at, timeline.call_time[op_id], op_id)
-                for op_id in timeline.revokes.get(lease, ())
-                if 0 < (at := self._assigned.get(op_id, timeline.slot[op_id] // 2)) < revision
-            ]
-            last_revoked = max(revocations, default=(0, 0))[:2]
-            if not any(
-                last_revoked
-                <= (timeline.slot[op_id] // 2, timeline.return_time[op_id])
-                < (revision, 0)
-                if timeline.slot[op_id]
-                else timeline.call_time[op_id] <= timeline.deadline[2 * revision]
-                for op_id in timeline.grants.get(lease, ())
-            ):
-                return lease, [max(revocations)[2]] if revocations else []
+            revocations = []
+            for op_id in timeline.revokes.get(lease, ()):
+                revoked_at = self._assigned.get(op_id, timeline.slot[op_id] // 2)
+                if 0 < revoked_at < revision:
+                    revocations.append(((revoked_at, timeline.call_time[op_id]), op_id))
+            last_revoked, revoke_id = max(revocations, default=((0, 0), -1))
+            grants = timeline.grants.get(lease, ())
+            if not any(self._may_fall_between(grant, last_revoked, revision) for grant in grants):
+                return lease, [revoke_id] if revocations else []
         return None
+
+    def _may_fall_between(self, op_id: int, since: tuple[int, int], revision: int) -> bool:
+        """Return whether an operation may be between a `(revision, time)` and `revision`."""
+        timeline = self._timeline
+        if slot := timeline.slot[op_id]:
+            return since <= (slot // 2, timeline.return_time[op_id]) < (revision, 0)
+        return timeline.call_time[op_id] <= timeline.deadline[2 * revision]

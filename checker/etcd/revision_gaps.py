@@ -87,8 +87,8 @@ class RevisionGapFiller:
                 keys == ALL_KEYS
                 and all(len(leases.get(effect, ())) < 2 for effect in effects)
                 and not any(
-                    type(self._get_request(n)) is TxnRequest
-                    for n in timeline.possible_writers.get(revision, ())
+                    type(self._get_request(writer)) is TxnRequest
+                    for writer in timeline.possible_writers.get(revision, ())
                 )
                 for keys, effects in self._watches.observations.get(revision, ())
             )
@@ -99,13 +99,14 @@ class RevisionGapFiller:
             min(self._underdetermined, default=INFINITY) if self._unanswered else INFINITY
         )
         for revision, op_ids in timeline.readers.items():
-            for op_id in op_ids if revision >= first_open_gap else ():
+            if revision < first_open_gap:
+                continue
+            for op_id in op_ids:
                 self._tick()
-                range_request = (op := self._report.read_operation(op_id)).input.range
-                response = (
-                    op.output.range if range_request and not range_request.keys_only else None
-                )
-                for kv in (response and response.kvs) or ():
+                op = self._report.read_operation(op_id)
+                if not op.input.range or op.input.range.keys_only or not op.output.range:
+                    continue
+                for kv in op.output.range.kvs or ():
                     key_revision = kv.key, kv.mod_revision
                     self._last_read_at[key_revision] = max(
                         revision, self._last_read_at.get(key_revision, 0)
@@ -210,19 +211,26 @@ class RevisionGapFiller:
         timeline = self._timeline
         deadline = timeline.deadline[2 * revision]
         yield from (
-            n
-            for n in timeline.possible_writers.get(revision, ())
-            if timeline.call_time[n] <= deadline
+            op_id
+            for op_id in timeline.possible_writers.get(revision, ())
+            if timeline.call_time[op_id] <= deadline
         )
+
         op_lists = [self._unanswered]
         if observed := self._observed_effects(revision):
             key, value = min(observed, key=lambda effect: (effect[1] is None, effect[0]))
             lease = self._store.lease_by_key.get(key) if value is None else None
-            revokes = [n for n in timeline.revokes.get(lease or 0, ()) if n in timeline.unanswered]
+            revokes = [
+                op_id
+                for op_id in timeline.revokes.get(lease or 0, ())
+                if op_id in timeline.unanswered
+            ]
             op_lists = [
                 self._by_effect.get((key, value), []),
                 sorted(revokes, key=timeline.call_time.__getitem__),
             ]
+
+        # Walk each list backward from the last request that was sent by the deadline.
         call_time = timeline.call_time.__getitem__
         in_time = [
             map(op_ids.__getitem__, reversed(range(bisect_right(op_ids, deadline, key=call_time))))
@@ -264,13 +272,15 @@ class RevisionGapFiller:
             for keys, observed in self._watches.observations.get(revision, ())
         ):
             return False
-        return revision not in self._underdetermined or (
-            effects.issuperset(self._puts_read.get(revision, ()))
-            and all(
-                self._last_read_at.get((change.key, change.old.mod_revision), 0) < revision
-                for change in changes
-                if change.old
-            )
+        if revision not in self._underdetermined:
+            return True
+        if not effects.issuperset(self._puts_read.get(revision, ())):
+            return False
+        # No replaced value may have been read at this revision or later.
+        return all(
+            self._last_read_at.get((change.key, change.old.mod_revision), 0) < revision
+            for change in changes
+            if change.old
         )
 
     def _explain_unfillable(self, revision: int) -> EtcdDiscrepancy | None:
@@ -285,13 +295,14 @@ class RevisionGapFiller:
         candidates = list(self._iter_candidates(revision))
         observed = self._observed_effects(revision)
         is_certain = revision <= self.first_ambiguous and not any(
-            self._matches_observations(revision, n) for n in candidates
+            self._matches_observations(revision, op_id) for op_id in candidates
         )
         if is_certain and revision not in self._underdetermined:
             for op_id in candidates:
-                if observed & {item.effect for item in self._preview_changes(op_id)}:
+                if observed & {change.effect for change in self._preview_changes(op_id)}:
                     self._store.apply(self._get_request(op_id))
                     return None
+
         timeline = self._timeline
         message = f"no request can have created revision {revision}"
         watch = next(iter(self._watches.observations.get(revision, {}).values()), None)
@@ -302,10 +313,17 @@ class RevisionGapFiller:
                 f"{' and '.join(sorted(format_change(*item) for item in observed))}"
             )
         elif not evidence:  # Cite whatever shows that the store passed this revision.
-            later = [(slot, n) for n, slot in enumerate(timeline.slot) if slot > 2 * revision]
-            if not later and timeline.newest[0] >= revision and timeline.newest[1] is not None:
-                later = [(0, timeline.newest[1])]
-            evidence, watch = ([min(later)[1]], None) if later else ([], self._watches.newest[1])
+            later = [
+                (slot, op_id) for op_id, slot in enumerate(timeline.slot) if slot > 2 * revision
+            ]
+            newest_revision, newest_op = timeline.newest
+            if later:
+                _, first_later = min(later)
+                evidence = [first_later]
+            elif newest_revision >= revision and newest_op is not None:
+                evidence = [newest_op]
+            _, newest_watch = self._watches.newest
+            watch = None if evidence else newest_watch
         key = min((key for key, _ in observed), default=None)
         return EtcdDiscrepancy(
             "revision",
@@ -324,9 +342,9 @@ def _possible_effects(request: TxnRequest | LeaseRevokeRequest) -> set[tuple[Key
     Both branches are included. A delete has the value None and lease 0. The result is empty for a
     lease revocation.
     """
-    steps = (
-        (*request.branch(False), *request.branch(True)) if isinstance(request, TxnRequest) else ()
-    )
+    if not isinstance(request, TxnRequest):
+        return set()
+    steps = (*request.branch(False), *request.branch(True))
     puts = [step.put for step in steps if step.type == PUT]
     deleted = {((step.delete.key, None), 0) for step in steps if step.type == DELETE}
     return {((put.key, hash_if_long(put.value)), put.lease) for put in puts} | deleted

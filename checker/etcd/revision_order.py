@@ -136,18 +136,18 @@ class RevisionTimeline:
         max_observed = max(self.newest[0], watched_revision)
         discrepancies = list(self.check_compactions(earliest, max_observed))
         unobserved = sorted(
-            compaction
-            for compaction in self._compactions
-            if max_observed < compaction[0] <= self.revision_limit
+            (revision, op_id)
+            for revision, op_id in self._compactions
+            if max_observed < revision <= self.revision_limit
         )
-        if not (discrepancies and unobserved) or any(
-            self.check_compactions(earliest, unobserved[-1][0])
-        ):
+
+        def explains_all(compaction: tuple[int, int]) -> bool:
+            revision, _ = compaction
+            return not any(self.check_compactions(earliest, revision))
+
+        if not (discrepancies and unobserved and explains_all(unobserved[-1])):
             return discrepancies
-        i = bisect_left(
-            unobserved, True, key=lambda entry: not any(self.check_compactions(earliest, entry[0]))
-        )
-        self.newest = unobserved[i]
+        self.newest = unobserved[bisect_left(unobserved, True, key=explains_all)]
         return []
 
     def check_compactions(
@@ -171,7 +171,7 @@ class RevisionTimeline:
         possible = [(-1, MINUS_INFINITY)]  # `(revision, time)` of each possible compaction.
         latest = MINUS_INFINITY
         latest_op = -1
-        previous = (-1, -1)
+        previous_revision = previous_op = -1  # The last acknowledged compaction.
         compactions = [(revision, False, op_id) for revision, op_id in self._compactions]
         reads = [(revision, True, op_id) for revision, op_id in self._historical_reads]
         for revision, is_read, op_id in sorted(compactions + reads):
@@ -182,9 +182,9 @@ class RevisionTimeline:
                     possible.append((revision, max(time, latest)))
                 continue
             if not is_read:
-                if revision == previous[0]:
+                if revision == previous_revision:
                     message = f"revision {revision} was compacted twice"
-                    yield EtcdDiscrepancy("compaction", revision, message, (op_id, previous[1]))
+                    yield EtcdDiscrepancy("compaction", revision, message, (op_id, previous_op))
                 elif latest > self.return_time[op_id]:
                     message = (
                         f"after the store had been compacted up to revision {revision}, a request "
@@ -195,14 +195,16 @@ class RevisionTimeline:
                     message = f"revision {revision} was compacted before the store had reached it"
                     yield EtcdDiscrepancy("compaction", revision, message, (op_id,))
                 possible.append((revision, max(time, latest)))
-                previous = revision, op_id
+                previous_revision = revision
+                previous_op = op_id
             if time > latest:
                 latest = time
                 latest_op = op_id
+
         possible.sort()
-        soonest = list(accumulate((time for _, time in reversed(possible)), min, initial=INFINITY))[
-            ::-1
-        ]
+        # `soonest[i]` is the earliest time in `possible[i:]`.
+        soonest = list(accumulate((time for _, time in reversed(possible)), min, initial=INFINITY))
+        soonest.reverse()
         for revision, op_id in self._compacted_errors:
             if soonest[bisect_left(possible, (revision, MINUS_INFINITY))] > self.return_time[op_id]:
                 message = (
@@ -233,11 +235,7 @@ class RevisionTimeline:
                 self._add_rejected(op_id, request, rejection)
             return
         if type(request) is CompactRequest:
-            if is_response_lost:  # It may have been rejected.
-                self.return_time[op_id] = INFINITY
-            self._compactions.append((request.revision, op_id))
-            if self.return_time[op_id] < INFINITY and request.revision > self.newest[0]:
-                self.newest = request.revision, op_id
+            self._add_compaction(op_id, request, is_response_lost)
             return
         if type(request) is LeaseGrantRequest:
             self.grants[request.lease].append(op_id)
@@ -252,12 +250,21 @@ class RevisionTimeline:
         elif isinstance(request, (TxnRequest, LeaseRevokeRequest)):
             self.unanswered[op_id] = request
 
+    def _add_compaction(self, op_id: int, request: CompactRequest, is_response_lost: bool) -> None:
+        if is_response_lost:  # It may have been rejected.
+            self.return_time[op_id] = INFINITY
+        self._compactions.append((request.revision, op_id))
+        newest_revision, _ = self.newest
+        if self.return_time[op_id] < INFINITY and request.revision > newest_revision:
+            self.newest = request.revision, op_id
+
     def _add_rejected(self, op_id: int, request: RangeRequest | CompactRequest, error: str) -> None:
         """Index a read or compaction that etcd rejected for a compacted or future revision."""
         if COMPACTED_ERROR in error:
-            self._compacted_errors.append(
-                (request.revision + isinstance(request, RangeRequest), op_id)
-            )
+            min_compaction = request.revision
+            if isinstance(request, RangeRequest):  # The revision of a compaction stays readable.
+                min_compaction += 1
+            self._compacted_errors.append((min_compaction, op_id))
         elif FUTURE_REVISION_ERROR in error:
             # The request belongs in the slot before that revision, or in any earlier one.
             self._future_errors[op_id] = request.revision
@@ -336,7 +343,8 @@ class RevisionTimeline:
             if compact
             else earlier_output.persisted_revision or earlier_output.revision
         )
-        min_revision = earlier_revision + (slot % 2 == 0)
+        is_write = slot % 2 == 0
+        min_revision = earlier_revision + 1 if is_write else earlier_revision
         actual = f"revision {revision}"
         if op_id in self._future_errors:
             actual = f"the rejection of {self._future_errors[op_id]} as a future revision"

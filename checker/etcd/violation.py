@@ -149,15 +149,19 @@ def _format_value(value: ValueOrHash) -> str:
 
 def _format_watch(request: WatchRequest) -> str:
     start = f" from revision {request.revision}" if request.revision else ""
-    return f"watch {'prefix ' * request.with_prefix}{quote_text(request.key)}{start}"
+    scope = "prefix " if request.with_prefix else ""
+    return f"watch {scope}{quote_text(request.key)}{start}"
 
 
 def _format_operation(op: EtcdOperation) -> str:
     output = op.output
     revision = output.persisted_revision or output.revision
-    outcome = f"revision {revision}" if revision > 0 else "persisted" if output.persisted else "ok"
     if error := output.error or output.client_error:
         outcome = f"error {quote_text(error)}"
+    elif revision > 0:
+        outcome = f"revision {revision}"
+    else:
+        outcome = "persisted" if output.persisted else "ok"
     return (
         f"{_format_request(op.input.request)} -> {outcome} ({format_duration(op.call)} to "
         f"{format_duration(op.returned)})"
@@ -172,7 +176,8 @@ def _format_request(request: RequestBody) -> str:
         return f"range {quote_text(request.start)}{end}{limit}{revision}"
     if isinstance(request, TxnRequest):
         on_success, on_failure = (
-            ", ".join(map(_format_txn_step, request.branch(f))) for f in (False, True)
+            ", ".join(map(_format_txn_step, request.branch(has_failed)))
+            for has_failed in (False, True)
         )
         conditions = " and ".join(
             f"version({quote_text(cond.key)}) = {cond.expected_version}"

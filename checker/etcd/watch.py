@@ -96,6 +96,7 @@ class EtcdWatchChecker:
         gap_events: dict[tuple[int, int], list[EtcdWatchEvent]] = defaultdict(list)
         newest = self.newest
         start = max(request.revision, 2)
+
         for response_no, response in enumerate(responses, 1):
             self._tick()
             keys.clear()
@@ -104,7 +105,8 @@ class EtcdWatchChecker:
                 if revision > last:
                     keys.clear()
                 is_next = revision > last or (revision == last and keys and event.key not in keys)
-                if not (is_next and progress < revision >= start and request.covers_key(event.key)):
+                is_due = revision > progress and revision >= start
+                if not (is_next and is_due and request.covers_key(event.key)):
                     return self._explain_misplaced_event(
                         watch_id, response_no, request, event, last, progress
                     )
@@ -114,6 +116,7 @@ class EtcdWatchChecker:
                 self._has_is_create |= event.is_create is not None
                 if revision not in self._known_revisions:
                     gap_events[revision, response_no].append(event)
+
             if message := _explain_early_cancellation(request, response, max_compaction):
                 return EtcdDiscrepancy(
                     "compaction", request.revision, message, watch=(watch_id, response_no)
@@ -144,6 +147,7 @@ class EtcdWatchChecker:
                 progress = response.revision
             if last > newest[0] or progress > newest[0]:
                 newest = (last if last > progress else progress), (watch_id, response_no)
+
         self.newest = newest
         key_range = WatchRequest(request.key, with_prefix=request.with_prefix)
         for (revision, response_no), events in gap_events.items():

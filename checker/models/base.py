@@ -295,12 +295,15 @@ def find_invalid_op(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, s
 
     Returns its index and the reason, or None if all are well formed.
     """
-    for i, (f, value, _) in enumerate(op_classes if model.string_ops else ()):
-        if f in model.string_ops and not all(
-            type(argument) is str for argument in (value if f == "cas" else [value])
-        ):
-            return i, f"the argument of {f} must consist of strings"
-    for i, op_class in enumerate(op_classes if model.overrides(Model.validate_op) else ()):
-        if reason := model.validate_op(*op_class):
-            return i, reason
+    if model.string_ops:
+        for i, (f, value, _) in enumerate(op_classes):
+            if f not in model.string_ops:
+                continue
+            arguments = value if f == "cas" else [value]
+            if not all(type(argument) is str for argument in arguments):
+                return i, f"the argument of {f} must consist of strings"
+    if model.overrides(Model.validate_op):
+        for i, op_class in enumerate(op_classes):
+            if reason := model.validate_op(*op_class):
+                return i, reason
     return None

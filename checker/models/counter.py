@@ -118,7 +118,9 @@ def add_numbers(number: Any, amount: Any) -> Any:
         return number + amount
     except OverflowError:  # An integer is too large to convert to a float.
         integer, other = (number, amount) if isinstance(number, int) else (amount, number)
-        return other if isinf(other) else inf if integer > 0 else -inf
+        if isinf(other):
+            return other
+        return inf if integer > 0 else -inf
 
 
 def _is_non_nan_number(value: Any) -> bool:

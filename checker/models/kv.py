@@ -301,6 +301,7 @@ class MultiKeyModel(Model):
             return "a txn takes [[f, key, value], ...]"
         if f != "txn" and op_key is None and not (_is_txn(argument) or _is_map(f, argument)):
             return f"{'cas' if f == 'refused' else f} without a key takes a map {{key: value}}"
+
         response = UNKNOWN if result is UNKNOWN else result[1]
         is_txn = f == "txn" or (op_key is None and _is_txn(argument))
         if is_txn and response not in (UNKNOWN, None) and not _is_txn_result(argument, response):
@@ -308,6 +309,7 @@ class MultiKeyModel(Model):
                 f"a {f} of [[f, key, value], ...] must return the same list, with the results "
                 "filled in"
             )
+
         for access in self.key_accesses(f, value, result):
             if access.f not in self._key_operations and access.f != "refused":
                 known = ", ".join(sorted(self._key_operations))

@@ -53,6 +53,7 @@ def drop_allowed_elements(
     writes = builder.find_writes(reads, values, index)
     is_future = (writes > reads) & (txns.txn[writes] == txns.txn[reads])
     builder.add_anomalies("future-read", is_future, reads, writes, index)
+
     _, first, group, copies = np.unique(
         reads * txns.value_count + values,
         return_index=True,
@@ -61,23 +62,25 @@ def drop_allowed_elements(
     )
     is_repeat = first[group] != np.arange(len(reads))
     builder.add_anomalies("duplicate-elements", is_repeat, reads, writes, index)
+
     offsets = np.searchsorted(reads, np.arange(len(txns.txn))).tolist()
-    dropped = {
-        anomaly: row
-        for anomaly in builder.anomalies
-        if anomaly.name in allowed
-        for row in [offsets[anomaly.read] + anomaly.element_index]
-        if copies[group[row]] == 1 or "duplicate-elements" in allowed
-    }
+    dropped = {}
+    for anomaly in builder.anomalies:
+        if anomaly.name in allowed:
+            row = offsets[anomaly.read] + anomaly.element_index
+            if copies[group[row]] == 1 or "duplicate-elements" in allowed:
+                dropped[anomaly] = row
+
     kept = np.delete(np.arange(len(reads)), list(dropped.values()))
     size = np.bincount(reads[kept], minlength=len(txns.txn))
     value = np.where(txns.is_write, txns.value, np.cumsum(size) - size)
     counts = Counter(
         name for name, _ in group_by(dropped, lambda anomaly: (anomaly.name, anomaly.read))
     )
-    return replace(
+    filtered = replace(
         txns, value=value, size=size, elements=values[kept], element_indices=index[kept]
-    ), counts
+    )
+    return filtered, counts
 
 
 def drop_uncommitted_elements(txns: TransactionTable) -> TransactionTable:

@@ -174,7 +174,7 @@ class TransactionChecker(StagedChecker):
         `ambiguous` maps each such read in `likely` to its other possible value.
         """
         interpretations = chain.from_iterable(
-            combinations(ambiguous, n) for n in range(len(ambiguous) + 1)
+            combinations(ambiguous, count) for count in range(len(ambiguous) + 1)
         )
         results = []
         for flipped in map(list, islice(interpretations, MAX_READ_INTERPRETATIONS)):
@@ -182,10 +182,11 @@ class TransactionChecker(StagedChecker):
             value[flipped] = [ambiguous[read] for read in flipped]
             *_, result = self._check_transactions(replace(likely, value=value), budget)
             results.append(result)
-            if results[-1].verdict == Verdict.VALID:
-                return results[-1]
+            if result.verdict == Verdict.VALID:
+                return result
             if budget.exceeded_limit():
                 break
+
         reason = "some reads may have seen either the initial value or a write of the same value"
         if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(ambiguous):
             message = (
@@ -216,6 +217,7 @@ class TransactionChecker(StagedChecker):
             checked = detach_reads(txns, unrepeatable, in_session=self._needs_sessions)
             reads_from = build_reads_from(checked)
         reads_from = replace(reads_from, anomalies=anomalies)
+
         lists_disagree = any(anomaly.name == "incompatible-order" for anomaly in anomalies)
         consistent = _drop_inconsistent_reads(checked, anomalies)
         levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
@@ -226,12 +228,14 @@ class TransactionChecker(StagedChecker):
                 for anomaly in anomalies
                 if IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]) in weaker
             ]
+
         # Other views of the history, which may show cycles that `reads_from` does not.
         views = []
         if unrepeatable:  # A detached read no longer orders its transaction after the writer.
             views.append(_drop_inconsistent_reads(txns, anomalies))
         if lists_disagree:  # The lists may agree, apart from appends that were rolled back.
             views.append(drop_uncommitted_elements(txns))
+
         unexplained = self._make_unexplained_result(data)
         if anomalies:
             yield unexplained
@@ -243,6 +247,7 @@ class TransactionChecker(StagedChecker):
         elif verdict == Verdict.VALID and not (views or LINEARIZABLE_KEYS in self._levels):
             yield CheckResult(Verdict.VALID, None, dict(data), omitted=(Detail.CONSISTENCY_LEVELS,))
         results = next(level_results, results)
+
         # An anomalous read must not hide a cycle.
         clean = _reads_from_without_anomalies(consistent) if anomalies else reads_from
         clean_results = check_all_levels(clean, budget, levels) if anomalies else results
@@ -256,22 +261,39 @@ class TransactionChecker(StagedChecker):
             violated = _check_information_flow(relation, results, budget)
             results |= violated
             cycles = cycles or _explain_cycles(view, relation, violated, weaker, budget)
+        yield self._build_result(txns, results, anomalies, cycles, counts, data, budget)
+
+    def _build_result(
+        self,
+        txns: TransactionTable,
+        results: dict[IsolationLevel, LevelResult],
+        anomalies: Sequence[ReadAnomaly],
+        cycles: Sequence[Violation],
+        allowed_counts: Counter[str],
+        data: dict[str, Any],
+        budget: CheckBudget,
+    ) -> CheckResult:
+        """Combine the results of all isolation levels into one, and summarize them in `data`."""
         verdict = worst_verdict(results[level].verdict for level in self._levels)
         data |= _summarize_levels(results, self._levels)
-        if counts:
-            data["allowed"] = dict(counts)
-            data["statement"] += _format_allowed(counts, data["strongest"] != "none")
+        if allowed_counts:
+            data["allowed"] = dict(allowed_counts)
+            data["statement"] += _format_allowed(allowed_counts, data["strongest"] != "none")
         if verdict == Verdict.UNKNOWN:
             causes = (results[level].cause for level in self._levels)
-            yield CheckResult.unknown(next(filter(None, causes)), data)
-            return
+            return CheckResult.unknown(next(filter(None, causes)), data)
         result = CheckResult(Verdict.VALID, None, data)
         if verdict == Verdict.INVALID:
             result = _invalid_result(txns, anomalies, cycles, data)
-        omitted: tuple[Detail, ...] = (Detail.MINIMIZATION,) if cycles else ()
-        omitted += (Detail.CONSISTENCY_LEVELS,) if len(data["models"]) < len(results) else ()
-        limit = budget.exceeded_limit() if omitted else None
-        yield replace(result, omitted=omitted, omitted_because=limit) if limit else result
+
+        omitted = []
+        if cycles:
+            omitted.append(Detail.MINIMIZATION)
+        if len(data["models"]) < len(results):
+            omitted.append(Detail.CONSISTENCY_LEVELS)
+        if omitted and (limit := budget.exceeded_limit()):
+            return replace(result, omitted=tuple(omitted), omitted_because=limit)
+        return result
 
     def _make_unexplained_result(self, data: Mapping[str, Any]) -> CheckResult:
         """Build the invalid result that precedes the search for the anomalies."""
@@ -517,6 +539,7 @@ def _summarize_levels(
     held = [level for level in LEVELS if results[level].verdict == Verdict.VALID]
     below = {weaker for level in held for weaker in implied_levels(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")
+
     templates = {
         Verdict.INVALID: "does not satisfy {}",
         Verdict.UNKNOWN: "may or may not satisfy {}",
@@ -526,13 +549,12 @@ def _summarize_levels(
     satisfied = (
         " and ".join(level.name for level in requested if level not in not_valid) or strongest
     )
-    statement = (
-        ", ".join([*denials, *([f"but satisfies {satisfied}"] if held else [])])
-        if denials
-        else strongest
-    )
+    statement = ", ".join(denials) if denials else strongest
+    if denials and held:
+        statement += f", but satisfies {satisfied}"
     if LINEARIZABLE_KEYS in requested and not denials and strongest != DEFAULT_LEVEL:
         statement = f"{strongest} and {LINEARIZABLE_KEYS.name}" if held else LINEARIZABLE_KEYS.name
+
     decided = {
         level.name: result.verdict
         for level, result in results.items()

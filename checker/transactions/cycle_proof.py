@@ -109,7 +109,9 @@ class CycleProof(Struct, frozen=True):
     def transactions(self) -> set[int]:
         """Return the transactions that any step mentions."""
         steps = self.all_steps()
-        ids = {txn for s in steps for txn in (s.source, s.target, s.reader, s.writer)}
+        ids = {
+            txn for step in steps for txn in (step.source, step.target, step.reader, step.writer)
+        }
         return ids - {INITIAL_WRITER}
 
     def simplified_cycle(self, is_evident: Callable[[ProofStep], bool]) -> Sequence[ProofStep]:
@@ -183,24 +185,28 @@ class _CycleProver:
             else closing
         )
         cycle = [closing] if is_direct else [closing, *self._shortest_path(target, source, limit)]
+
         premises: dict[int, list[int]] = {}
         todo = list(cycle)
         for edge in todo:
             if edge not in premises and graph.edges.kind[edge] not in (WITHIN_TXN, REAL_TIME):
                 premises[edge] = self._premise_path(edge)
                 todo += premises[edge]
+
         for edge, path in sorted(premises.items()):
-            a, b, kind, cause = self._edge_fields(edge)
+            earlier, later, kind, cause = self._edge_fields(edge)
             is_seen = self._uses_direct_visibility and kind == WRITE_ORDER
             reasons = (
-                (self._visibility_step(a, cause),) if is_seen else tuple(self._path_steps(path))
+                (self._visibility_step(earlier, cause),)
+                if is_seen
+                else tuple(self._path_steps(path))
             )
-            self._step_by_edge[edge] = self._add_step(a, b, kind, cause, reasons)
-        steps = (
-            *self._path_steps(cycle),
-            *([self._visibility_step(target, row)] if is_direct else []),
-        )
-        return CycleProof(steps, tuple(self._steps))
+            self._step_by_edge[edge] = self._add_step(earlier, later, kind, cause, reasons)
+
+        steps = list(self._path_steps(cycle))
+        if is_direct:
+            steps.append(self._visibility_step(target, row))
+        return CycleProof(tuple(steps), tuple(self._steps))
 
     def _edge_fields(self, edge: int) -> list[int]:
         return [int(column[edge]) for column in self._graph.edges]
@@ -215,14 +221,18 @@ class _CycleProver:
         is_unsorted = np.ones(graph.node_count, np.bool_)
         is_unsorted[order[:count]] = False
         offsets, in_edges = graph.adjacency(graph.edges.target, self._edge_ids)
+
         edges: dict[int, int] = {}
-        v = int(is_unsorted.argmax())
-        while v not in edges:  # Every unsorted node has an unsorted predecessor.
-            edges[v] = next(
-                int(e) for e in in_edges[offsets[v] : offsets[v + 1]] if is_unsorted[source[e]]
+        node = int(is_unsorted.argmax())
+        while node not in edges:  # Every unsorted node has an unsorted predecessor.
+            edges[node] = next(
+                int(edge)
+                for edge in in_edges[offsets[node] : offsets[node + 1]]
+                if is_unsorted[source[edge]]
             )
-            v = int(source[edges[v]])
-        return max(list(edges.values())[list(edges).index(v) :])
+            node = int(source[edges[node]])
+        cycle_start = list(edges).index(node)
+        return max(list(edges.values())[cycle_start:])
 
     def _shortest_path(self, start: int, end: int, limit: int) -> list[int]:
         """Return the edges of a shortest path from graph node `start` to `end`.
@@ -314,11 +324,20 @@ class _CycleProver:
         if kind in (READS_FROM, REPLACED, WRITE_ORDER, ANTI_DEPENDENCY):
             reader, key, writer = (int(column[cause]) for column in reads_from.reads)
         txns = source // per_txn, target // per_txn, reader, writer
-        a, b, reader, writer = (
-            INITIAL_WRITER if t == INITIAL_WRITER else int(reads_from.txn_id[t]) for t in txns
+        source_txn, target_txn, reader, writer = (
+            INITIAL_WRITER if txn == INITIAL_WRITER else int(reads_from.txn_id[txn]) for txn in txns
         )
         refutation = self._refutations[cause] if kind == dependency_graph.REFUTED else None
         self._steps.append(
-            ProofStep(a, b, *STEP_KIND_AND_RULE[kind], key, reader, writer, premises, refutation)
+            ProofStep(
+                source_txn,
+                target_txn,
+                *STEP_KIND_AND_RULE[kind],
+                key,
+                reader,
+                writer,
+                premises,
+                refutation,
+            )
         )
         return self._steps[-1]

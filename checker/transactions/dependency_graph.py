@@ -334,11 +334,16 @@ class DependencyGraph:
         only if exactly one edge was added since the last call.
         """
         if not reset:
-            a = self.edges.source[self.edge_count - 1]
-            b = self.edges.target[self.edge_count - 1]
-            self.last_before[b] = np.maximum(self.last_before[a], self.last_before[b])
-            self.first_after[a] = np.minimum(self.first_after[a], self.first_after[b])
-            self.before_changed[b] = self.after_changed[a] = 1
+            source = self.edges.source[self.edge_count - 1]
+            target = self.edges.target[self.edge_count - 1]
+            self.last_before[target] = np.maximum(
+                self.last_before[source], self.last_before[target]
+            )
+            self.first_after[source] = np.minimum(
+                self.first_after[source], self.first_after[target]
+            )
+            self.before_changed[target] = self.after_changed[source] = 1
+
         rounds = 0
         while self.update_clocks(
             reset=reset
@@ -427,20 +432,26 @@ class DependencyGraph:
             cover = graph_kernels.greedy_chain_cover(
                 present, self.txn_count, self.events_per_txn, *self.predecessors()
             )
-            self.uses_chain_cover = self.level.order == NO_ORDER or cover[2] < count
-            chain, position, count = cover if self.uses_chain_cover else (chain, position, count)
+            _, _, cover_count = cover
+            self.uses_chain_cover = self.level.order == NO_ORDER or cover_count < count
+            if self.uses_chain_cover:
+                chain, position, count = cover
+
         self.writers = _index_writers(self.reads_from, chain, position)
         self.chain = np.append(
             np.repeat(chain, self.events_per_txn), np.full(self.time_node_count, count)
         )
         positions = self.events_per_txn * position[:, None] + np.arange(self.events_per_txn)
         self.position = np.append(positions, np.arange(self.time_node_count))
-        self.chain_count = max(count, 1) + (self.time_node_count > 0)
+        self.chain_count = max(count, 1)
+        if self.time_node_count > 0:  # The time nodes form one more chain.
+            self.chain_count += 1
         if self.node_count * self.chain_count > MAX_CLOCK_ENTRIES:
             raise ClocksTooLargeError(
                 f"the history is too large to check: {self.txn_count} transactions, of which "
                 f"{count} could have come in any order"
             )
+
         ids = np.arange(self.node_count)
         self.last_before = np.full((self.node_count, self.chain_count), -1, np.int32)
         self.first_after = np.full((self.node_count, self.chain_count), NO_POSITION, np.int32)
@@ -478,10 +489,12 @@ def _session_chains(
         *np.split(returned, np.flatnonzero(np.diff(reads_from.process[returned])) + 1),
         *indeterminate[:, None],
     ]
+
     reader, _, writer = reads_from.reads
     ended_by = reads_from.ret.copy()
     if by_reads:
         np.minimum.at(ended_by, writer[writer >= 0], ended_by[reader[writer >= 0]])
+
     chain, position = np.zeros((2, len(reads_from.committed)), np.int32)
     free: list[tuple[int, int, int]] = []  # heap of (end rank, chain, length)
     for run in sorted(filter(len, runs), key=lambda run: int(reads_from.call[run[0]])):

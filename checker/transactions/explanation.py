@@ -117,7 +117,12 @@ class AnomalyExplainer:
     def _classify_cycle(self, steps: Sequence[ProofStep]) -> tuple[str, str]:
         """Return a cycle's anomaly name, and a specific pattern such as "stale-read" (or "")."""
         kinds = [step.kind for step in steps]
-        suffix = "-realtime" if "time" in kinds else "-process" if "session" in kinds else ""
+        suffix = ""
+        if "time" in kinds:
+            suffix = "-realtime"
+        elif "session" in kinds:
+            suffix = "-process"
+
         rw_steps = [step for step in steps if step.kind == "rw"]
         if len(steps) == 2 and not suffix and rw_steps and "wr" not in kinds:
             keys = [self._txns.parent_key(step.key) for step in rw_steps]
@@ -186,6 +191,7 @@ class AnomalyExplainer:
         notes = []
         if self._writer.omits_premises:
             notes.append("The proof is too long to show the premises of all its statements.")
+
         violated = (
             level
             if level.isolation != REPEATABLE_READ
@@ -195,6 +201,7 @@ class AnomalyExplainer:
         rule = ANOMALY_RULES[pattern or anomaly.removesuffix(order)]
         title = rule.name if pattern else rule.name + ORDER_SUFFIXES.get(order, "")
         message = f"{anomaly} ({title}), so not {violated.name}: {self._summarize(statements)}"
+
         marked = max(map(self._txns.get_call, suspects), key=completion_order)
         calls = sorted(self._writer.calls.values(), key=completion_order)
         others = [call for call in calls if call != marked]

@@ -244,16 +244,19 @@ def apply_initial_values(
             for name in txns.key_names
         ]
     initial_keys = list(map(value_key, initial_values))
+
     txn = txns.txn.tolist()
     key = txns.key.tolist()
     # Null becomes an ordinary value.
     value = np.where(txns.value == 0, txns.value_count, txns.value)
     matching = [i for i in range(len(key)) if value_key(txns.raw_value(i)) == initial_keys[key[i]]]
+
     # by key and transaction, the first write of the initial value
     writers: dict[int, dict[int, int]] = {}
     for i in matching:
         if txns.is_write[i] and OP_TYPES[txns.outcome[txn[i]]] != FAIL:
             writers.setdefault(key[i], {}).setdefault(txn[i], i)
+
     ambiguous = {}
     for i in matching:
         writes = writers.get(key[i], {})
@@ -261,12 +264,18 @@ def apply_initial_values(
             continue
         others = [other for other in writes if other != txn[i]]
         reads_initial = all(txns.ret[txn[i]] < txns.call[other] for other in others)
-        value[i], alternative = (0, value[i]) if reads_initial else (value[i], 0)
+        if reads_initial:
+            alternative = value[i]
+            value[i] = 0
+        else:
+            alternative = 0
         if others and txns.is_read[i]:
             ambiguous[i] = int(alternative)
-    return replace(
+
+    table = replace(
         txns, value=value, value_count=txns.value_count + 1, initial_values=initial_values
-    ), ambiguous
+    )
+    return table, ambiguous
 
 
 def positions_in_group(group: Column) -> Column:
@@ -390,6 +399,7 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
         WRITE not in fs and _LIST_READ_TYPES.issuperset(map(type, cells))
     )
     is_write = np.array([f != READ for f in fs], np.bool_)
+
     size = np.zeros(len(fs), np.int64)
     lists = list[Any]()
     if is_list_append:
@@ -399,6 +409,7 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
         lists = [cell or () for cell in lists]
         size[:] = list(map(len, lists))
         cells = tuple(cell if f != READ else None for f, cell in zip(fs, cells, strict=True))
+
     numbers = _intern_values([None, *cells, *chain.from_iterable(lists)])
     _, value, elements = np.split(numbers, [1, 1 + len(cells)])
     if is_list_append:
@@ -442,6 +453,7 @@ def _validate(history: History, write_f: str) -> None:
                 f"unexpected {key_text}: a transaction lists its keys in its micro-operations",
                 index,
             )
+
         lines = [(index, op.value)]
         if completion >= 0 and history.ops[completion].type == OK:
             lines.append((completion, history.ops[completion].value))
@@ -455,7 +467,8 @@ def _validate(history: History, write_f: str) -> None:
             for micro_op in value:
                 if error := _micro_op_error(micro_op, write_f):
                     raise MalformedHistoryError(error, line)
-                write_f = write_f or (micro_op[0] if micro_op[0] != READ else "")
+                if not write_f and micro_op[0] != READ:
+                    write_f = micro_op[0]
         if len(lines) == 2 and (error := _completion_error(op.value, lines[1][1], write_f)):
             raise MalformedHistoryError(error, completion)
 
@@ -489,12 +502,14 @@ def _completion_error(invoked: Sequence[Any], completed: Sequence[Any], write_f:
             f"{len(invoked)}"
         )
     for micro_op, reply in zip(invoked, completed, strict=True):
-        is_same = micro_op[0] == reply[0] and values_equal(micro_op[1], reply[1])
-        if not is_same or (micro_op[0] != READ and not values_equal(micro_op[2], reply[2])):
+        f, key, value = micro_op
+        reply_f, reply_key, reply_value = reply
+        is_same = f == reply_f and values_equal(key, reply_key)
+        if not is_same or (f != READ and not values_equal(value, reply_value)):
             return (
                 f"the completion has {formatting.format_value(reply)} where the invocation has "
                 f"{formatting.format_value(micro_op)}"
             )
-        if micro_op[0] == READ and write_f == APPEND and type(reply[2]) not in _LIST_READ_TYPES:
-            return f"a read must return a list, not {formatting.format_value(reply[2])}"
+        if f == READ and write_f == APPEND and type(reply_value) not in _LIST_READ_TYPES:
+            return f"a read must return a list, not {formatting.format_value(reply_value)}"
     return ""

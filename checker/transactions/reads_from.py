@@ -335,7 +335,10 @@ class ReadsFromBuilder:
             own = self._earlier_writes(read)
             seen = self._read_elements(read)
             size[read] = len(seen)
-            last_index[read] = max((i for i, it in enumerate(seen) if it not in own), default=-1)
+            last_index[read] = max(
+                (i for i, element in enumerate(seen) if element not in own), default=-1
+            )
+
         order = reads[np.lexsort((size[reads], txns.key[reads]))]
         elements = txns.elements.data
         full_reads = dict[int, bool]()
@@ -346,8 +349,11 @@ class ReadsFromBuilder:
                 size[key_reads].tolist(),
                 strict=True,
             )
-            full_reads |= self._compare_lists({read: elements[i : i + n] for read, i, n in rows})
+            full_reads |= self._compare_lists(
+                {read: elements[start : start + length] for read, start, length in rows}
+            )
         self._check_full_lists(full_reads, size, last_index)
+
         index = last_index[reads]
         last = np.zeros(len(reads), np.int64)
         last[index >= 0] = txns.elements[(txns.value[reads] + index)[index >= 0]]
@@ -384,11 +390,10 @@ class ReadsFromBuilder:
         if others + own != seen:
             self.anomalies.append(ReadAnomaly("internal", read, other=int(self.prev_write[read])))
             others = [element for element in seen if element not in own]
-        if (
-            self.next_write[read] >= 0
-            and (later := int(txns.value[self.next_write[read]])) in others[:-1]
-        ):
-            self.anomalies.append(ReadAnomaly("future-read", read, seen.index(later)))
+        if self.next_write[read] >= 0:
+            later = int(txns.value[self.next_write[read]])
+            if later in others[:-1]:
+                self.anomalies.append(ReadAnomaly("future-read", read, seen.index(later)))
         is_prefix = others == seen[: len(others)] and set(own).isdisjoint(others)
         return len(others) if is_prefix else -1
 
@@ -408,7 +413,9 @@ class ReadsFromBuilder:
             None,
         )
         divergent = [
-            r for r, seen in lists.items() if longest is None or seen != lists[longest][: len(seen)]
+            read
+            for read, seen in lists.items()
+            if longest is None or seen != lists[longest][: len(seen)]
         ]
         is_ordered = True
         for read in divergent:
@@ -417,7 +424,11 @@ class ReadsFromBuilder:
             else:
                 self.anomalies.append(ReadAnomaly("incompatible-order", read, other=longest))
                 is_ordered = False
-        return dict.fromkeys(divergent, False) | ({} if longest is None else {longest: is_ordered})
+
+        shows_order = dict.fromkeys(divergent, False)
+        if longest is not None:
+            shows_order[longest] = is_ordered
+        return shows_order
 
     def _check_full_lists(
         self, is_ordered: Mapping[int, bool], size: Column, last_index: Column
@@ -438,8 +449,12 @@ class ReadsFromBuilder:
         writes = self.find_writes(
             reads, values, index, (index != last_index[reads]) | (values == 0)
         )
-        reads, writes, index = reads[writes >= 0], writes[writes >= 0], index[writes >= 0]
+        has_write = writes >= 0
+        reads = reads[has_write]
+        writes = writes[has_write]
+        index = index[has_write]
         self.committed[txn[writes]] = True
+
         # A transaction's appends to a key must appear in order, each after all its earlier ones. If
         # another transaction's append follows, all of them must be present.
         # The arrays are reversed so that a repeated element has its first position.

@@ -123,13 +123,14 @@ def iter_level_results(
     one. Once the budget is exhausted, the remaining levels are unknown, but those in `required` are
     always attempted.
     """
-    if not reads_from.anomalies and (
-        valid := _WriteOrderSearch(reads_from, STRICT_SERIALIZABLE, budget).try_schedule(
+    if not reads_from.anomalies:
+        valid = _WriteOrderSearch(reads_from, STRICT_SERIALIZABLE, budget).try_schedule(
             MAX_INITIAL_SWAPS
         )
-    ):
-        yield dict.fromkeys(LEVELS, valid)
-        return
+        if valid:
+            yield dict.fromkeys(LEVELS, valid)
+            return
+
     results: dict[IsolationLevel, LevelResult] = {}
     is_settled = False
     quick = [
@@ -141,11 +142,13 @@ def iter_level_results(
             results[level] = LevelResult(Verdict.UNKNOWN, cause=stop_reason)
         elif not _implied_result(level, results):
             results[level] = check_level(reads_from, level, budget)
-            if not is_settled and (is_settled := _settles(results, required)):
+            if not is_settled and _settles(results, required):
+                is_settled = True
                 yield {
                     other: _implied_result(other, results) or LevelResult(Verdict.UNKNOWN)
                     for other in LEVELS
                 }
+
     for order in ORDERS:  # Without predicate reads, repeatable read equals serializable.
         if same := results.get(IsolationLevel(SERIALIZABLE, order)):
             results.setdefault(IsolationLevel(REPEATABLE_READ, order), same)
@@ -336,7 +339,9 @@ class _WriteOrderSearch:
             if valid := self.try_schedule(MAX_SWAPS):
                 return valid
             raise
+
         while True:
+            # Undo the latest guess on which the cycle depends, and add the opposite order.
             while not is_acyclic:
                 proof = prove_cycle(graph, refutations)
                 guesses = proof.open_guesses()
@@ -344,10 +349,11 @@ class _WriteOrderSearch:
                     tried.pop()
                 if not tried:
                     return LevelResult(Verdict.INVALID, proof=proof)
-                graph.edge_count, b, a = tried.pop()
-                graph.add_write_order(a, b, REFUTED, len(refutations))
+                graph.edge_count, first, second = tried.pop()
+                graph.add_write_order(second, first, REFUTED, len(refutations))
                 refutations.append(proof)
                 is_acyclic = graph.saturate()
+
             pair = self._schedule_with_swaps(MAX_SWAPS)
             if isinstance(pair, LevelResult):
                 return pair
@@ -359,10 +365,12 @@ class _WriteOrderSearch:
                         "the search reached its limit", limit=max_guesses
                     )
                 )
-            a, b = pair
+
+            # The scheduler failed with these two writers in this order, so guess the opposite.
+            second, first = pair
             self._guess_count += 1
-            tried.append((graph.edge_count, b, a))
-            graph.add_write_order(b, a, GUESS)
+            tried.append((graph.edge_count, first, second))
+            graph.add_write_order(first, second, GUESS)
             is_acyclic = graph.saturate(reset=False)
 
     def try_schedule(self, swaps: int) -> LevelResult | None:

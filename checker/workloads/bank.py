@@ -112,7 +112,7 @@ class BankChecker(IndependentChecker):
         check_read = partial(
             _check_read, accounts=accounts, total=total, allow_negative=self._allow_negative
         )
-        errors = [e for e in map(check_read, reads, balances) if e is not None]
+        errors = [error for error in map(check_read, reads, balances) if error is not None]
         data: dict[str, Any] = {
             "read-count": len(reads),
             "error-count": len(errors),
@@ -134,11 +134,13 @@ def _read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]
     """Return each read's balances by account name, which is a string as in JSON."""
     balances = list(map(_parse_balances, reads))
     if set(map(type, chain.from_iterable(balances))) in ({int}, {str}):
-        return [{str(account): n for account, n in row.items()} for row in balances]
+        return [{str(account): balance for account, balance in row.items()} for row in balances]
     require_distinct_names(
         (account, read) for read, row in zip(reads, balances, strict=True) for account in row
     )
-    return [{format_key_name(account): n for account, n in row.items()} for row in balances]
+    return [
+        {format_key_name(account): balance for account, balance in row.items()} for row in balances
+    ]
 
 
 def _parse_balances(read: Call) -> dict[Any, int | None]:
@@ -234,7 +236,7 @@ def _summarize_errors(errors: Sequence[BadBankRead]) -> dict[str, Any]:
             examples["lowest"] = min(group, key=lambda error: error.detail)
             examples["highest"] = max(group, key=lambda error: error.detail)
         report[name] = {"count": len(group)} | {
-            key: _serialize_error(e) for key, e in examples.items()
+            key: _serialize_error(error) for key, error in examples.items()
         }
     return report
 
@@ -274,16 +276,12 @@ def _explain_first_error(
         make_edge(read, txn, "unseen", "the read saw the other account unchanged")
         for txn in suspects
     ]
+
+    label, detail_field = ERROR_LABELS[error.type]
     rule = ConsistencyRule(
-        ERROR_CODES[error.type],
-        ERROR_LABELS[error.type][0],
-        f"a read of the accounts found {error.description}",
+        ERROR_CODES[error.type], label, f"a read of the accounts found {error.description}"
     )
-    fields = {
-        ERROR_LABELS[error.type][1]: error.detail,
-        "expected_total": total,
-        "count": len(errors),
-    }
+    fields = {detail_field: error.detail, "expected_total": total, "count": len(errors)}
     return Violation(rule, message, read, suspects, edges, fields=fields)
 
 

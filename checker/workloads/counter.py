@@ -50,6 +50,7 @@ class CounterBoundsChecker(IndependentChecker):
         inc_acked = _cumulative_sum((parse_amount(add.invoke), add.end_time) for add in acked)
         dec_invoked = _cumulative_sum((-parse_amount(add.invoke), add.invoke.time) for add in adds)
         dec_acked = _cumulative_sum((-parse_amount(add.invoke), add.end_time) for add in acked)
+
         reads = sort_by_completion(ok_calls(calls, "read"))
         rows = []
         for read in reads:
@@ -59,6 +60,7 @@ class CounterBoundsChecker(IndependentChecker):
             lowest = inc_acked(called) - dec_invoked(returned)
             highest = inc_invoked(returned) - dec_acked(called)
             rows.append([lowest, parse_amount(read.last_op), highest])
+
         errors = [(read, row) for read, row in zip(reads, rows, strict=True) if row != sorted(row)]
         data = {"reads": rows, "errors": [row for _, row in errors]}
         if not errors:
@@ -71,9 +73,9 @@ def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
 
     `amounts` holds `(amount, time)` pairs.
     """
-    rows = sorted((time, n) for n, time in amounts if n > 0)
+    rows = sorted((time, amount) for amount, time in amounts if amount > 0)
     times = [time for time, _ in rows]
-    sums = list(accumulate((n for _, n in rows), initial=0))
+    sums = list(accumulate((amount for _, amount in rows), initial=0))
     return lambda time: sums[bisect_left(times, time)]
 
 
@@ -90,6 +92,7 @@ def _explain_out_of_bounds(
     suffix = total_suffix(count, "such reads")
     if lowest < highest:
         suffix += f"; anything from {lowest} to {highest} was possible"
+
     if value > highest:
         message = (
             f"{format_process(read)} read {value}, though at most {highest} can have been added "
@@ -104,6 +107,7 @@ def _explain_out_of_bounds(
             message += f", not counting {pluralize(len(failed), 'failed add')}"
         rule = ConsistencyRule(FindingCode.COUNTER_TOO_HIGH, "too high", headline)
         return Violation(rule, message + suffix, read, fields=fields)
+
     message = (
         f"{format_process(read)} read {value}, though at least {lowest} had been added before the "
         "read began"

@@ -153,7 +153,11 @@ def _find_forks(reads: Sequence[_GroupRead]) -> list[tuple[_GroupRead, _GroupRea
     """
     distinct = {read.present_keys: read for read in reversed(reads)}
     ordered = sorted(distinct.values(), key=lambda read: len(read.present_keys))
-    return [(a, b) for a, b in pairwise(ordered) if not a.present_keys <= b.present_keys]
+    return [
+        (smaller, larger)
+        for smaller, larger in pairwise(ordered)
+        if not smaller.present_keys <= larger.present_keys
+    ]
 
 
 def _explain_fork(
@@ -218,6 +222,7 @@ class CausalReverseChecker(IndependentChecker):
             ack_times[value_key(write.invoke.value)] = write.end_time
         ack_order = sorted(writes, key=ack_times.__getitem__)
         times = [ack_times[value] for value in ack_order]
+
         reads = sort_by_completion(ok_calls(calls, "read"))
         errors: list[dict[str, Any]] = []
         count = 0
@@ -234,7 +239,11 @@ class CausalReverseChecker(IndependentChecker):
             count += 1
             if len(errors) < MAX_LISTED_ERRORS:
                 missing = [value for value in ack_order[:expected] if value not in seen]
-                row = {name: v for name, v in serialize_op(read.last_op).items() if name != "value"}
+                row = {
+                    name: field
+                    for name, field in serialize_op(read.last_op).items()
+                    if name != "value"
+                }
                 errors.append(row | {"missing": sort_values(missing), "expected-count": expected})
                 violation = violation or _explain_missing_write(read, latest, writes[missing[0]])
         data = {"errors": errors, "error-count": count}
@@ -298,11 +307,11 @@ class SequentialChecker(IndependentChecker):
                     f"a read must return [key, [part, ...]], not {parts!r}", call.last_op.index
                 )
         rows = [(call, key, parts or []) for call, key, parts in rows]
-        bad = [row for row in rows if _has_trailing_null(row[2])]
+        bad = [(call, key, parts) for call, key, parts in rows if _has_trailing_null(parts)]
         data: dict[str, Any] = {
             "all-count": sum(bool(parts) and None not in parts for _, _, parts in rows),
             "some-count": sum(None in parts for _, _, parts in rows),
-            "none-count": sum(not any(p is not None for p in parts) for _, _, parts in rows),
+            "none-count": sum(all(part is None for part in parts) for _, _, parts in rows),
             "bad-count": len(bad),
             "bad": [[key, parts] for _, key, parts in bad[:MAX_LISTED_ERRORS]],
         }
@@ -351,7 +360,8 @@ def _explain_missing_part(
         "earlier part missing",
         "a read saw a client's later insert, but not its earlier one",
     )
-    writes = [c for c in calls if c.invoke.f != "read" and _has_key(c.invoke, key)]
+
+    writes = [call for call in calls if call.invoke.f != "read" and _has_key(call.invoke, key)]
     if len(writes) == len(parts):
         writes = [writes[-1 - missing], writes[-1 - present]]
     elif len(writes) != 1:
@@ -425,6 +435,7 @@ class CausalChecker(IndependentChecker):
                 return _causal_failure(
                     call, last, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
                 )
+
             if op.f == "write":
                 value = call.invoke.value if op.value is None else op.value
             elif not values_equal(0 if op.value is None else op.value, value):
@@ -439,6 +450,7 @@ class CausalChecker(IndependentChecker):
                 value = op.value
                 pending.remove(value_key(value))
             last = call
+
         no_links = FindingCode.MISSING_FIELD.finding(
             "no operation records a link to its predecessor", field="link"
         )
@@ -495,6 +507,7 @@ class WriteSkewChecker(IndependentChecker):
                 "no insert succeeded", operation="insert"
             )
             return KeyResult(data, unknown_reason=None if legal else no_inserts)
+
         key, (first, second, *_) = next(iter(illegal.items()))
         message = (
             f"{format_process(first)} and {format_process(second)} both inserted a row of key "

@@ -98,9 +98,10 @@ class KafkaChecker(IndependentChecker):
         )
         errors = [error for find in finders for error in find(logs)]
         errors += [*_check_order_across_txns(logs, all_txns, history), *_find_cycles(logs)]
-        allowed = ALLOWED_ANOMALIES | (
-            REBALANCE_ANOMALIES if ok_calls(calls, "subscribe") else frozenset()
-        )
+
+        allowed = ALLOWED_ANOMALIES
+        if ok_calls(calls, "subscribe"):
+            allowed = allowed | REBALANCE_ANOMALIES
         unseen = _find_unseen_messages(logs)
         bad = [error for error in errors if error.type not in allowed]
         bad += _find_undelivered(logs, unseen, _find_empty_final_polls(all_txns))
@@ -111,6 +112,7 @@ class KafkaChecker(IndependentChecker):
             return KeyResult(
                 data, replace(bad[0], message=bad[0].message + total_suffix(len(bad), "errors"))
             )
+
         no_polls = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
             "nothing was polled", operation="poll"
         )
@@ -121,7 +123,9 @@ class KafkaChecker(IndependentChecker):
                 "end of the log"
             )
             unknown_reason = FindingCode.NO_FINAL_READ.finding(message, count=count)
-        if unsent := next((m for m in logs.first_readers if m not in logs.writers), None):
+        if unsent := next(
+            (polled for polled in logs.first_readers if polled not in logs.writers), None
+        ):
             message = (
                 f"{_format_message(*unsent)} was polled, but no operation in the history sent it"
             )
@@ -296,8 +300,10 @@ class KafkaLogIndex:
         # The first ok transaction that polled each message.
         self.first_readers: dict[LogMessage, KafkaTxn] = {}
         for txn in txns:
-            for message in _list_messages(txn.polled) if txn.call.is_ok else ():
-                self.first_readers.setdefault(message, txn)
+            if txn.call.is_ok:
+                for message in _list_messages(txn.polled):
+                    self.first_readers.setdefault(message, txn)
+
         seen: dict[str, dict[int, dict[Hashable, None]]] = defaultdict(dict)
         for txn in txns:
             sent = txn.sent if self.is_committed(txn) else {}
@@ -305,7 +311,11 @@ class KafkaLogIndex:
                 for offset, value in records:
                     if offset is not None:
                         seen[key].setdefault(offset, {})[value] = None
-        self.entries = {key: [(o, list(log[o])) for o in sorted(log)] for key, log in seen.items()}
+
+        self.entries = {
+            key: [(offset, list(log[offset])) for offset in sorted(log)]
+            for key, log in seen.items()
+        }
         self.indexes: dict[str, dict[Hashable, list[int]]] = defaultdict(dict)
         self.position: dict[LogMessage, int] = {}  # The last index where it is the first value.
         for key, log in self.entries.items():
@@ -449,23 +459,36 @@ def _check_consecutive(
     `txns` has the transaction that handled both messages, or the two transactions that handled one
     each.
     """
-    i = logs.position.get((key, value))
-    j = logs.position.get((key, next_value))
+    position = logs.position.get((key, value))
+    next_position = logs.position.get((key, next_value))
     prefix = "int-" if len(txns) == 1 else ""
-    if i is None or j is None or j == i + 1 or (j > i and f == "send" and not prefix):
+    if (
+        position is None
+        or next_position is None
+        or next_position == position + 1
+        or (next_position > position and f == "send" and not prefix)
+    ):
         return
+
     text = (
         f"{format_process(txns[-1].call)} {'polled' if f == 'poll' else 'sent'} "
         f"{formatting.format_value(next_value)} "
     )
     text += f"of log {key} after {formatting.format_value(value)}"
-    detail = {"key": key, "values": [value, next_value], "delta": j - i}
-    if j <= i:
-        text += ", which comes later in the log" if j < i else ", which is the same message"
+    detail = {"key": key, "values": [value, next_value], "delta": next_position - position}
+    if next_position <= position:
+        text += (
+            ", which comes later in the log"
+            if next_position < position
+            else ", which is the same message"
+        )
         yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail)
     else:
         skipped = [
-            values[0] for _, values in logs.entries[key][i + 1 : min(j, i + 1 + MAX_LISTED_ERRORS)]
+            values[0]
+            for _, values in logs.entries[key][
+                position + 1 : min(next_position, position + 1 + MAX_LISTED_ERRORS)
+            ]
         ]
         text += (
             f", skipping {formatting.format_value(skipped[0])}, which is between them in the log"
@@ -493,8 +516,9 @@ def _check_order_across_txns(
             )
             keys = set() if is_reset else set(txn.keys)
             last_by_process[op.process] = {
-                slot: entry for slot, entry in last.items() if slot[1] in keys
+                (f, key): entry for (f, key), entry in last.items() if key in keys
             }
+
         for f, by_key in (("poll", txn.polled), ("send", {} if call.is_failed else txn.sent)):
             for key, records in by_key.items():
                 if records and (f, key) in last:
@@ -577,7 +601,10 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
         if rank := bisect_left(returned, (txn.call.invoke.time, 0)):
             edges.add((count + rank - 1, i))
         writers = map(logs.writers.get, _list_messages(txn.polled) if txn.call.is_ok else ())
-        edges |= {(txn_ids[w], i) for w in writers if w in txn_ids and w is not txn}
+        edges |= {
+            (txn_ids[writer], i) for writer in writers if writer in txn_ids and writer is not txn
+        }
+
     graph = nx.DiGraph(sorted(edges))
     for component in nx.strongly_connected_components(graph):
         if len(component) == 1:
@@ -585,7 +612,7 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
         start = min(component)  # Find a shortest cycle through the first transaction.
         # The tree iterates over its nodes in order of distance.
         tree = nx.bfs_tree(graph.subgraph(component), start)
-        path = nx.shortest_path(tree, start, next(v for v in tree if (v, start) in edges))
+        path = nx.shortest_path(tree, start, next(node for node in tree if (node, start) in edges))
         ids = [i for i in path if i < count]
         name = "G1c-realtime" if len(ids) < len(path) else "G1c"
         edge_kinds = ["wr" if pair in edges else "rt" for pair in pairwise([*ids, start])]
@@ -616,6 +643,7 @@ def _worst_realtime_lag(all_txns: Sequence[KafkaTxn]) -> dict[str, Any]:
         for key, offset in _highest_offsets(txn).items():
             if not high_water[key] or offset > high_water[key][-1][0]:
                 high_water[key].append((offset, txn.call.end_time))
+
     worst: dict[str, Any] = {"time": 0, "lag": 0}
     progress: dict[Any, dict[str, int]] = defaultdict(dict)
     for txn in txns:

@@ -170,16 +170,15 @@ class FinalSumChecker(IndependentChecker):
             sum_bits |= sum_bits << abs(delta)
             lowest += min(delta, 0)
         possible = {lowest + i for i in range(sum_bits.bit_length()) if sum_bits >> i & 1}
+
         marked = {index for index, fields in history.details.items() if fields.get("final?")}
-        final_reads = [
-            call
-            for call in ok_calls(calls, "read")
-            if (
-                marked & {call.invoke.index, call.last_op.index}
-                if marked
-                else call.invoke.node is not UNSET
-            )
-        ]
+        reads = ok_calls(calls, "read")
+        if marked:
+            final_reads = [
+                call for call in reads if marked & {call.invoke.index, call.last_op.index}
+            ]
+        else:
+            final_reads = [call for call in reads if call.invoke.node is not UNSET]
         bad_reads = [call for call in final_reads if parse_amount(call.last_op) not in possible]
         data = {
             "acceptable": [list(run) for run in consecutive_ranges(possible)],
@@ -190,8 +189,11 @@ class FinalSumChecker(IndependentChecker):
                 "no client read the counter at the end"
             )
             return KeyResult(data, unknown_reason=None if final_reads else no_final_read)
+
         first = bad_reads[0]
-        ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
+        ranges = ", ".join(
+            f"{low}" if low == high else f"{low} to {high}" for low, high in data["acceptable"]
+        )
         message = (
             f"{first.served_by or format_process(first)} returned {first.result} at the end, but "
             f"the sum of the additions is {ranges}"

@@ -75,7 +75,9 @@ class IndependentChecker:
             calls = sorted(calls, key=lambda call: call.invoke.time)
         key_results: dict[Any, KeyResult] = {}
         try:
-            if op := next((c.invoke for c in calls if c.invoke.f not in self.operations), None):
+            if op := next(
+                (call.invoke for call in calls if call.invoke.f not in self.operations), None
+            ):
                 supported = ", ".join(sorted(self.operations))
                 raise MalformedHistoryError(
                     f"this workload has no operation {op.f}; its operations are {supported}",
@@ -170,11 +172,9 @@ def read_elements(call: Call) -> Sequence[Hashable]:
     if not isinstance(value, (list, tuple, set, frozenset)):
         message = f"a {call.invoke.f} must return a list, not {formatting.format_value(value)}"
         raise MalformedHistoryError(message, call.last_op.index)
-    return (
-        list(value)
-        if SELF_KEYED_TYPES.issuperset(map(type, value))
-        else [value_key(v) for v in value]
-    )
+    if SELF_KEYED_TYPES.issuperset(map(type, value)):
+        return list(value)
+    return [value_key(element) for element in value]
 
 
 def _is_keyed_result(value: Any, key: Any) -> bool:

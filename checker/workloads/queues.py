@@ -69,7 +69,9 @@ class TotalQueueChecker(IndependentChecker):
         enqueued = Counter(value_key(call.invoke.value) for call in acked)
         dequeued = _dequeued_values(calls)
         received = Counter(value for value, _ in dequeued)
-        recognized = Counter({value: n for value, n in received.items() if value in attempted})
+        recognized = Counter(
+            {value: count for value, count in received.items() if value in attempted}
+        )
         lost = enqueued - received
         kinds = {
             "ok": received & attempted,
@@ -83,6 +85,7 @@ class TotalQueueChecker(IndependentChecker):
         data |= {
             name: sort_values(values.elements()) for name, values in kinds.items() if name != "ok"
         }
+
         for value, dequeue in dequeued:
             if value not in attempted:
                 message = (
@@ -101,6 +104,8 @@ class TotalQueueChecker(IndependentChecker):
             lost.total(), calls, max(call.end_time for call in acked)
         ):
             return KeyResult(data, unknown_reason=ambiguity)
+
+        # Each indeterminate dequeue may have removed one of the missing values.
         indeterminate = [
             call for call in calls if call.invoke.f == "dequeue" and call.is_indeterminate
         ]
@@ -245,11 +250,13 @@ class UnorderedQueueChecker(IndependentChecker):
                 violation = _explain_impossible_dequeue(value, dequeue, calls, earlier)
                 return KeyResult({"error": f"can't dequeue {value}"}, violation)
             earlier.append(dequeue)
-        remaining = sort_values(
-            v for v, sources in by_value.items() for _ in sources[len(consumed.get(v, ())) :]
-        )
+
+        remaining = []
+        for value, sources in by_value.items():
+            remaining += [value] * (len(sources) - len(consumed.get(value, ())))
         return KeyResult(
-            {"final-queue": remaining}, unknown_reason=None if consumed else _NO_DEQUEUES
+            {"final-queue": sort_values(remaining)},
+            unknown_reason=None if consumed else _NO_DEQUEUES,
         )
 
 
@@ -262,7 +269,11 @@ def _explain_impossible_dequeue(
     `calls` has all calls on the queue. `earlier` has the previous dequeues of the same value.
     """
     message = f"{format_process(dequeue)} dequeued {formatting.format_value(value)}"
-    enqueues = [c for c in calls if c.invoke.f == "enqueue" and value_key(c.invoke.value) == value]
+    enqueues = [
+        call
+        for call in calls
+        if call.invoke.f == "enqueue" and value_key(call.invoke.value) == value
+    ]
     if earlier:
         message += f", which {format_process(earlier[0])} had already dequeued"
         edges = (
@@ -280,6 +291,7 @@ def _explain_impossible_dequeue(
             others,
             edges,
         )
+
     if not enqueues:
         message += ", which no client had enqueued"
         return Violation(_unexpected_value_rule("value never enqueued", value), message, dequeue)
@@ -288,7 +300,8 @@ def _explain_impossible_dequeue(
     problem = "enqueued only later" if is_late else "had failed to enqueue"
     message += f", which {format_process(enqueue)} {problem}"
     order_edges = [make_edge(enqueue, dequeue, "taken", formatting.format_value(value))]
-    order_edges += [make_edge(dequeue, enqueue, "rt")] if is_late else []
+    if is_late:
+        order_edges.append(make_edge(dequeue, enqueue, "rt"))
     return Violation(
         _unexpected_value_rule("value not enqueued", value), message, dequeue, enqueues, order_edges
     )

@@ -67,9 +67,14 @@ class SetChecker(IndependentChecker):
             return KeyResult(
                 data, unknown_reason=FindingCode.NO_FINAL_READ.finding("the set was never read")
             )
+
         final_read = max(reads, key=lambda call: call.end_time)
         seen = set(read_elements(final_read))
-        lost = [e for e, add in acked.items() if e not in seen and _precedes(add, final_read)]
+        lost = [
+            element
+            for element, add in acked.items()
+            if element not in seen and _precedes(add, final_read)
+        ]
         kinds = {
             "ok": seen & adds,
             "lost": lost,
@@ -78,6 +83,7 @@ class SetChecker(IndependentChecker):
         }
         data |= {f"{name}-count": len(items) for name, items in kinds.items()}
         data |= {name: format_interval_set(items) for name, items in kinds.items()}
+
         if lost:
             headline = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
             rule = ConsistencyRule(FindingCode.ELEMENT_LOST, "lost element", headline)
@@ -161,28 +167,30 @@ class SetFullChecker(IndependentChecker):
             "lost": [],
             "never-read": [],
         }
-        for item in attempted:
-            by_outcome[item.outcome].append(item)
+        for element in attempted:
+            by_outcome[element.outcome].append(element)
         stable = by_outcome["stable"]
         lost = by_outcome["lost"]
-        stale = [item for item in stable if item.is_missed]
+        stale = [element for element in stable if element.is_missed]
         duplicates = _find_duplicates(calls)
+
         data: dict[str, Any] = {"attempt-count": len(attempted)}
-        for name, items in (by_outcome | {"stale": stale}).items():
-            data[f"{name}-count"] = len(items)
+        for name, elements in (by_outcome | {"stale": stale}).items():
+            data[f"{name}-count"] = len(elements)
             if name != "stable":
-                data[name] = sort_values(item.value for item in items)
+                data[name] = sort_values(element.value for element in elements)
         data["duplicated-count"] = len(duplicates)
         data["duplicated"] = {str(value): count for value, count in duplicates.items()}
-        stale.sort(key=lambda item: -item.latency_ms)
+        stale.sort(key=lambda element: -element.latency_ms)
         data["worst-stale"] = [
-            _serialize_stale_element(item) for item in stale[:MAX_STALE_EXAMPLES]
+            _serialize_stale_element(element) for element in stale[:MAX_STALE_EXAMPLES]
         ]
         if history.is_timed:
             data |= {
                 "stable-latencies": _latency_quantiles(stable),
                 "lost-latencies": _latency_quantiles(lost),
             }
+
         if lost or (stale and self._linearizable):
             return KeyResult(data, _explain_missed_elements(lost or stale, attempted))
         if duplicates:
@@ -256,7 +264,10 @@ def _track_elements(calls: Sequence[Call]) -> list[SetElementHistory]:
         absent |= dict.fromkeys(missing, read)
         in_every_read -= missing
     return [
-        SetElementHistory(added[e][0], known.get(e), present.get(e), absent.get(e)) for e in added
+        SetElementHistory(
+            added[element][0], known.get(element), present.get(element), absent.get(element)
+        )
+        for element in added
     ]
 
 
@@ -317,19 +328,19 @@ def _explain_missed_elements(
     code = FindingCode.ELEMENT_LOST if is_lost else FindingCode.ELEMENT_STALE
     rule = ConsistencyRule(code, name, f"{len(items):,} of {len(attempted):,} elements {status}")
     violation = _explain_absent_value(
-        rule, item.last_absent, [e.value for e in items], item.first_known
+        rule, item.last_absent, [element.value for element in items], item.first_known
     )
-    if unexpected := set(read_elements(item.last_absent)) - {value_key(e.value) for e in attempted}:
+    if unexpected := set(read_elements(item.last_absent)) - {
+        value_key(element.value) for element in attempted
+    }:
         message = (
             f"{violation.message}; the same read returned {_format_values(unexpected)}, which no "
             "client had added"
         )
         violation = replace(violation, message=message)
-    return (
-        replace(violation, related=(item.first_known, item.last_present))
-        if is_lost and item.last_present
-        else violation
-    )
+    if is_lost and item.last_present:
+        return replace(violation, related=(item.first_known, item.last_present))
+    return violation
 
 
 def _explain_absent_value(

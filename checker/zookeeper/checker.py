@@ -185,6 +185,7 @@ def _check_by_zxid(
             message = f"{limit}: not all rules were checked, but those that were checked hold"
             unknown_reason = replace(limit, message=message)
             break
+
     violations.sort(key=_violation_sort_key)
     unchecked = _find_unchecked_clauses(log, watches)
     data = {
@@ -196,14 +197,19 @@ def _check_by_zxid(
         "watches_fired": watches.expected_count,
         "checked": [clause for clause in CLAUSES if clause not in unchecked],
         "not_checked": unchecked,
-        "violations": count_sorted(v.rule.clause for v in violations),
-        "names": count_sorted(v.rule.name for v in violations),
+        "violations": count_sorted(violation.rule.clause for violation in violations),
+        "names": count_sorted(violation.rule.name for violation in violations),
     }
-    plotted = [prepare_for_plot(v, index.requests) for v in _select_for_plotting(violations)]
+    plotted = [
+        prepare_for_plot(violation, index.requests)
+        for violation in _select_for_plotting(violations)
+    ]
     result = result_from_violations(index.history, plotted, data, unknown_reason)
     if not plotted:
         return result
-    result = replace(result, findings=tuple(v.finding for v in _first_of_each_rule(violations)))
+    result = replace(
+        result, findings=tuple(violation.finding for violation in _first_of_each_rule(violations))
+    )
     return with_remaining_count(result, len(violations) - 1, "violation", "violations")
 
 
@@ -291,17 +297,19 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
     """Yield a violation for each pair of writes with the same zxid. `writes` is in zxid order."""
     for pair in pairwise(writes):
         if pair[0].position == pair[1].position:
-            a, b = sorted(pair, key=lambda req: req.return_time)
+            first, second = sorted(pair, key=lambda req: req.return_time)
             shared = format_zxid(pair[0].position)
             message = (
-                f"{format_request_origin(a)} and {format_request_origin(b)} were both given zxid "
-                f"{shared}, but each write must have a unique zxid"
+                f"{format_request_origin(first)} and {format_request_origin(second)} were both "
+                f"given zxid {shared}, but each write must have a unique zxid"
             )
             edges = [
-                make_edge(a, b, "ww", f"both at zxid {shared}"),
-                make_edge(b, a, "ww", f"both at zxid {shared}"),
+                make_edge(first, second, "ww", f"both at zxid {shared}"),
+                make_edge(second, first, "ww", f"both at zxid {shared}"),
             ]
-            yield Violation(ZXID_REUSED, message, b, (a,), edges, last_completion_line(b, a))
+            yield Violation(
+                ZXID_REUSED, message, second, (first,), edges, last_completion_line(second, first)
+            )
 
 
 def _check_real_time_order(
@@ -425,7 +433,9 @@ def _check_session_order(
 
 
 def _operation_class(req: ZooKeeperCall) -> str:
-    return "sync" if req.kind == SYNC else "read" if req.kind == READ else "write"
+    if req.kind == SYNC:
+        return "sync"
+    return "read" if req.kind == READ else "write"
 
 
 def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violation:
@@ -542,12 +552,13 @@ def find_early_expirations(
     log = index.log
     with_zxid = index.with_zxid
     expired = {
-        session: z
-        for session, z in close_zxids.items()
-        if (end := log.entry_at(z)) and end.expired is True
+        session: zxid
+        for session, zxid in close_zxids.items()
+        if (end := log.entry_at(zxid)) and end.expired is True
     }
     if not expired or not log.timeouts_ms:
         return
+
     first_reply = index_first_at_least(with_zxid, call_zxid)
     clock_faults = [fault for fault in find_fault_intervals(index.history) if fault.kind == "clock"]
     applied = (
@@ -569,6 +580,7 @@ def find_early_expirations(
             jump.start < reply.return_time and write.call_time < jump.end for jump in clock_faults
         ):
             continue
+
         message = (
             f"session {session} expired before its timeout of {format_duration(timeout_ms * MS)}: "
             f"it had expired (at zxid {format_zxid(expired[session])}) by the time "

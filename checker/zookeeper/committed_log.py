@@ -198,7 +198,11 @@ def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
     logs: dict[NodeId, list[CommittedEntry]] = {}
     for node, state in sorted(states.items()):
         # A marker stands for the last entry of a snapshot, whose contents are unknown.
-        log = [e for e in state.log if not (isinstance(e, dict) and e.get("type") == "snapshot")]
+        log = [
+            raw
+            for raw in state.log
+            if not (isinstance(raw, dict) and raw.get("type") == "snapshot")
+        ]
         try:
             if entries := convert(log, list[CommittedEntry]):
                 logs[node] = entries
@@ -206,6 +210,7 @@ def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
             return CommittedLog(
                 missing_reason=f"the log of {node} is not in the format of a ZooKeeper log"
             )
+
     by_index: dict[int, NodeEntry] = {}
     conflicts: dict[int, EntryConflict] = {}
     for node in sorted(logs, key=lambda node: (-logs[node][-1].index, logs[node][0].index)):
@@ -213,6 +218,7 @@ def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
             other = by_index.setdefault(entry.index, (node, entry))
             if other[1] != entry and other[1].differing_fields(entry):
                 conflicts.setdefault(entry.index, (other, (node, entry)))
+
     entries = [by_index[index][1] for index in sorted(by_index)]
     for entry in entries:
         if (entry.type in MULTI_SUB_OPS or entry.type == "multi") and not has_valid_args(

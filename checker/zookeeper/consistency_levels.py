@@ -234,11 +234,12 @@ def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
     for entry in index.log.entries:
         if entry.error is None and entry.type in UPDATE_TYPES:
             replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
+
     ordered_ops = [*index.writes, *(req for req in index.with_zxid if req.kind == READ)]
     events = [
-        (time, i, req.invoke_line, req)
+        (time, is_return, req.invoke_line, req)
         for req in ordered_ops
-        for i, time in enumerate((req.call_time, req.return_time))
+        for is_return, time in enumerate((req.call_time, req.return_time))
     ]
     max_returned = 0  # The highest linearization point of any completed operation.
     lower_bounds: dict[int, int] = {}
@@ -332,14 +333,21 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
         chains = SessionChains(index.requests, real_time=False)
     except MalformedHistoryError as error:
         return CheckResult.unknown(error.finding())
+
     ambiguous = {location for (location, _), writers in chains.writers.items() if len(writers) > 1}
     accesses: dict[Hashable, dict[int, list[VersionAccess]]] = {}  # By location and chain.
-    for c, step in (
-        (c, s) for c, chain in enumerate(chains.chains) for s in chain if s.is_required
-    ):
+    required_steps = (
+        (chain_id, step)
+        for chain_id, chain in enumerate(chains.chains)
+        for step in chain
+        if step.is_required
+    )
+    for chain_id, step in required_steps:
         step_accesses = [(True, *written) for written in step.written]
-        if (seen := chains.observed_value(step)) and seen[0] not in ambiguous:
-            if seen[1] is not None and seen not in chains.writers:
+        seen = chains.observed_value(step)
+        if seen and seen[0] not in ambiguous:
+            location, value = seen
+            if value is not None and seen not in chains.writers:
                 cause = (
                     f"{format_request_origin(step.request)} read a value that no client had written"
                 )
@@ -347,14 +355,14 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
                 return CheckResult.invalid(
                     finding, dict.fromkeys(SESSION_GUARANTEES, Verdict.INVALID)
                 )
-            if seen[1] is None and not chains.registers_only:
+            if value is None and not chains.registers_only:
                 continue
-            step_accesses.insert(
-                0, (False, seen[0], INITIAL_VERSION if seen[1] is None else seen[1])
-            )
+            step_accesses.insert(0, (False, location, INITIAL_VERSION if value is None else value))
         for is_write, location, version in step_accesses:
             if location is not None and location not in ambiguous:
-                accesses.setdefault(location, {}).setdefault(c, []).append((is_write, version))
+                by_chain = accesses.setdefault(location, {})
+                by_chain.setdefault(chain_id, []).append((is_write, version))
+
     locations = [list(by_chain.values()) for by_chain in accesses.values()]
     if all(_has_version_order(sessions, pairwise) for sessions in locations):
         if not ambiguous:
@@ -368,6 +376,7 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
         return CheckResult.unknown(
             FindingCode.AMBIGUOUS_HISTORY.finding(message, count=len(ambiguous))
         )
+
     verdicts = {
         name: _check_guarantee(locations, is_write, budget)
         for name, is_write in SESSION_GUARANTEES.items()

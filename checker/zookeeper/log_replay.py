@@ -125,19 +125,20 @@ class LogReplayChecker:
         """
         reads = [req for req in self._with_zxid if req.kind == READ]
         work: list[tuple[int, CommittedEntry | ZooKeeperCall]] = [
-            (e.index, e) for e in self._iter_updates()
+            (entry.index, entry) for entry in self._iter_updates()
         ]
         work += [(self._log.order_index(call_zxid(req)), req) for req in reads]
         for _, item in sorted(work, key=itemgetter(0)):
-            yield from (
-                self._replay_update(item)
-                if isinstance(item, CommittedEntry)
-                else self._check_read(item)
-            )
+            if isinstance(item, CommittedEntry):
+                yield from self._replay_update(item)
+            else:
+                yield from self._check_read(item)
+
         for req in reads:
-            if req.session in self.close_zxids and call_zxid(req) >= (
-                ended := self.close_zxids[req.session]
-            ):
+            if req.session not in self.close_zxids:
+                continue
+            ended = self.close_zxids[req.session]
+            if call_zxid(req) >= ended:
                 message = _format_after_session_end(
                     f"{format_request_origin(req)} was answered from", call_zxid(req), ended
                 )
@@ -180,6 +181,7 @@ class LogReplayChecker:
             if entry.error is None:
                 self._uncertain.adopt_result(entry, req.result if req and req.is_ok else None)
             return
+
         outcome = self._tree.apply(
             entry.type, entry.value, entry.position, entry.session, entry.time
         )
@@ -191,12 +193,14 @@ class LogReplayChecker:
             req, reply_diff.diff_update(req, entry.type, entry.value, outcome)
         )
         if req.f == entry.type == "create" and req.is_ok and outcome.code is None:
-            actual = created_path(req.result)
-            expected = outcome.result[0]
-            if actual and actual != expected and is_valid_path(actual):  # Adopt the actual path.
-                self._tree.force_create(actual, self._tree.znodes[expected])
-                self._tree.remove_subtree(expected)
-                self._tree.last_modified[actual] = entry.position, entry.type
+            self._adopt_created_path(entry, created_path(req.result), expected=outcome.result[0])
+
+    def _adopt_created_path(self, entry: CommittedEntry, actual: str | None, expected: str) -> None:
+        """Move a new znode to the path in the reply, so that later requests can find it there."""
+        if actual and actual != expected and is_valid_path(actual):
+            self._tree.force_create(actual, self._tree.znodes[expected])
+            self._tree.remove_subtree(expected)
+            self._tree.last_modified[actual] = entry.position, entry.type
 
     def _check_read(self, req: ZooKeeperCall) -> Iterator[Violation]:
         """Yield a violation if a read's reply differs from the znode tree or was never committed.
@@ -266,10 +270,11 @@ class LogReplayChecker:
         position = call_zxid(req)
         touched = self._tree.last_modified
         changed = [touched[path][0] for path in difference.paths if path in touched]
-        cited = {z for z in changed if self._log.entry_at(z)}
+        cited = {zxid for zxid in changed if self._log.entry_at(zxid)}
         rule = REPLY_DIFFERS
         reason = ""
         causes = [*changed, *difference.zxids]
+
         if difference.kind == reply_diff.SEQUENCE_NUMBER:
             rule = SEQUENCE_NUMBER_WRONG
             causes = []
@@ -294,6 +299,7 @@ class LogReplayChecker:
             )
         elif (last := max(changed, default=0)) not in (0, position):
             reason = f"; the znode had last changed at zxid {format_zxid(last)}"
+
         writes = map(self._write_by_zxid.get, dict.fromkeys(causes))
         related = [cause for cause in writes if cause and cause is not req][:MAX_SHOWN_CAUSES]
         where = "as of its own zxid" if req.kind == WRITE else "as of zxid"
@@ -337,10 +343,13 @@ class LogReplayChecker:
         """
         position = call_zxid(req)
         reported = difference.zxids
-        for z in reported:
-            entry = self._multis.get(z) or (self._log.entry_at(z) if z > position else None)
-            if entry and entry.type == "multi" and (entry.error is not None or z > position):
+        for zxid in reported:
+            entry = self._multis.get(zxid) or (
+                self._log.entry_at(zxid) if zxid > position else None
+            )
+            if entry and entry.type == "multi" and (entry.error is not None or zxid > position):
                 return entry
+
         for path in difference.paths:
             last, type_ = self._tree.last_modified.get(path, (0, ""))
             rejected = self._rejected_multi_by_path.get(path, 0)
@@ -349,7 +358,10 @@ class LogReplayChecker:
                 return self._multis[rejected]
             if type_ == "multi" and (reported or req.kind != WRITE):  # Otherwise no Stat shows it.
                 named = update_paths(type_, self._multis[last].value)
-                if last not in reported or sum(path in (p, split_path(p)[0]) for p in named) > 1:
+                if (
+                    last not in reported
+                    or sum(path in (other, split_path(other)[0]) for other in named) > 1
+                ):
                     return self._multis[last]
         return None
 

@@ -87,11 +87,13 @@ def check_by_search(
     except _OrderSearchLimitError as exc:
         message = f"{exc.limit}: no order of the requests was found or ruled out"
         return CheckResult.unknown(replace(exc.limit, message=message), data)
+
     explanation = (
         f"{_format_outcome(culprit)}; no order of the requests explains this reply while "
         "preserving each session's order"
     )
-    explanation += " and the real-time order of updates" if real_time else ""
+    if real_time:
+        explanation += " and the real-time order of updates"
     violation = Violation(
         NO_VALID_ORDER,
         explanation,
@@ -123,11 +125,11 @@ def _search_order(
         An empty list if an order exists. Otherwise, the requests that could not be placed next at
             the furthest point of the search, sorted by return time.
     """
-    best: OrderConfig = (0,) * len(chains.chains), chains.initial
-    if not chains.next_required(best[0]):
+    furthest = (0,) * len(chains.chains)
+    if not chains.next_required(furthest):
         return []
-    visited = {best}
-    stack = [_iter_successors(chains, *best)]
+    visited: set[OrderConfig] = {(furthest, chains.initial)}
+    stack = [_iter_successors(chains, furthest, chains.initial)]
     while stack:
         config = next(stack[-1], None)
         if config is None:
@@ -140,14 +142,15 @@ def _search_order(
                 raise _OrderSearchLimitError(
                     FindingCode.SEARCH_LIMIT.finding(message, limit=max_configs)
                 )
-            if not chains.next_required(config[0]):
+            fronts, state = config
+            if not chains.next_required(fronts):
                 return []
             visited.add(config)
-            if sum(config[0]) > sum(best[0]):
-                best = config
-            stack.append(_iter_successors(chains, *config))
+            if sum(fronts) > sum(furthest):
+                furthest = fronts
+            stack.append(_iter_successors(chains, fronts, state))
     return sorted(
-        (step.request for step in chains.next_required(best[0])),
+        (step.request for step in chains.next_required(furthest)),
         key=lambda req: (req.return_time, req.invoke_line),
     )
 
@@ -168,13 +171,13 @@ def _iter_successors(
     ):
         return
     moves: list[tuple[SessionStep, OrderConfig]] = []
-    for c, chain in enumerate(chains.chains):
-        for i in range(fronts[c], len(chain)):
+    for chain_id, chain in enumerate(chains.chains):
+        for i in range(fronts[chain_id], len(chain)):
             step = chain[i]
-            is_enabled = all(fronts[d] >= count for d, count in step.dependencies)
+            is_enabled = all(fronts[other] >= count for other, count in step.dependencies)
             if is_enabled and (next_state := chains.apply_step(state, step)) is not None:
-                successor = (*fronts[:c], i + 1, *fronts[c + 1 :]), next_state
-                if i == fronts[c] and step.is_required and step.is_read_only:
+                successor = (*fronts[:chain_id], i + 1, *fronts[chain_id + 1 :]), next_state
+                if i == fronts[chain_id] and step.is_required and step.is_read_only:
                     yield successor
                     return
                 moves.append((step, successor))
@@ -195,7 +198,9 @@ def _is_value_unreachable(
     seen = chains.observed_value(step)
     if seen is None or seen[1] is None or len(writers := chains.writers.get(seen, ())) > 1:
         return False
-    return all(fronts[c] > i for c, i in writers) and not chains.has_value(state, seen)
+    return all(fronts[chain_id] > i for chain_id, i in writers) and not chains.has_value(
+        state, seen
+    )
 
 
 def _find_first_violation(
@@ -237,6 +242,7 @@ def _find_first_violation(
     except _OrderSearchLimitError:
         culprit = stuck[0]
         front = stuck
+
     earlier = [
         req
         for req in requests

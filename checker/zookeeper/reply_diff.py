@@ -125,7 +125,10 @@ def zip_sub_op_results(type_: str, value: Any, result: Any) -> Iterator[tuple[st
     `type_` is the update's type, such as "create" or "multi", `value` has its arguments, and
     `result` is the reply. A yielded result is None if the reply lacks it.
     """
-    results = iter([result] if type_ != "multi" else result if is_list(result) else ())
+    if type_ == "multi":
+        results = iter(result if is_list(result) else ())
+    else:
+        results = iter([result])
     return ((f, part, next(results, None)) for f, part in list_sub_ops(type_, value))
 
 
@@ -263,4 +266,6 @@ def _collect_zxids(result: Any) -> list[int]:
     """Return the zxids in all Stats of a reply."""
     if isinstance(result, dict):
         return [result[name] for name in ZXID_FIELDS if type(result.get(name)) is int]
-    return [z for item in result for z in _collect_zxids(item)] if is_list(result) else []
+    if not is_list(result):
+        return []
+    return [zxid for part in result for zxid in _collect_zxids(part)]

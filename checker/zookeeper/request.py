@@ -135,8 +135,8 @@ def has_valid_args(f: str, value: Any) -> bool:
             return type(version) is int
         case "multi", [*ops]:
             return all(
-                is_list(p) and p and str(p[0]) in MULTI_SUB_OPS and has_valid_args(p[0], p[1:])
-                for p in ops
+                is_list(op) and op and str(op[0]) in MULTI_SUB_OPS and has_valid_args(op[0], op[1:])
+                for op in ops
             )
     return f not in ARGUMENT_FORMATS and f != "check"
 
@@ -150,9 +150,13 @@ def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) ->
     completion = ops[completion_line] if completion_line >= 0 else None
     code = node = session = seq = position = None
     return_time = FOREVER
-    kind = READ if op.f in READ_OPS else SYNC if op.f == "sync" else WRITE
+    if op.f == "sync":
+        kind = SYNC
+    else:
+        kind = READ if op.f in READ_OPS else WRITE
     if completion is not None:
-        code = error if isinstance(error := error_code(completion.error), str) else None
+        error = error_code(completion.error)
+        code = error if isinstance(error, str) else None
         node = None if completion.node is UNSET else completion.node
         session = None if completion.session is UNSET else str(completion.session)
         seq = None if completion.seq is UNSET else completion.seq
@@ -212,12 +216,10 @@ def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) ->
     The plot highlights one request. If the violation blames no request, the last request invoked
     before the violation was detected is used.
     """
-    culprit = (
-        violation.culprit
-        or requests[
-            max(bisect(requests, violation.detected_at, key=lambda req: req.invoke_line) - 1, 0)
-        ]
-    )
+    culprit = violation.culprit
+    if not culprit:
+        invoked_count = bisect(requests, violation.detected_at, key=lambda req: req.invoke_line)
+        culprit = requests[max(invoked_count - 1, 0)]
     related = {req.invoke.index: req for req in (*violation.related, violation.culprit) if req}
     positions = (
         (i, req.position)

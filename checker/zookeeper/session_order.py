@@ -107,10 +107,10 @@ class SessionChains:
         self.chains = _add_dependencies(chains + _make_expiry_chains(chains), real_time)
         self._next_required = [_next_required_steps(chain) for chain in self.chains]
         self.writers: dict[LocatedValue, list[tuple[int, int]]] = {}
-        for c, chain in enumerate(self.chains):
+        for chain_id, chain in enumerate(self.chains):
             for i, step in enumerate(chain):
                 for written in step.written:
-                    self.writers.setdefault(written, []).append((c, i))
+                    self.writers.setdefault(written, []).append((chain_id, i))
 
     def next_required(self, fronts: Sequence[int]) -> list[SessionStep]:
         """Return the next request with a definite outcome in each session's sequence.
@@ -155,6 +155,7 @@ class SessionChains:
         if self.registers_only:
             values = dict([*state, *step.written])
             return tuple(sorted((item for item in values.items() if item[1] is not None), key=repr))
+
         tree = ZnodeTreeModel(state)
         if step.update is None:
             differences = reply_diff.diff_read(req, req.path or "", tree)
@@ -208,23 +209,20 @@ def _make_step(req: ZooKeeperCall, location: Hashable) -> SessionStep | None:
         new = location, value_key(req.update[1][1])
         old = (location, value_key(req.value[0])) if req.f == "cas" else None
         return SessionStep(req, is_required, old, written=[new], update=("put", new))
+
     sub_ops = [
         (f, args[0], value_key(args[1]), *args[2:]) if f in ("create", "setData") else (f, *args)
         for f, args in list_sub_ops(req.f, req.value)
     ]
     update = req.f, sub_ops if req.f == "multi" else sub_ops[0][1:]
-    written = [
-        (
-            reply_diff.created_path(result)
-            if f == "create" and "s" in create_flags(args)
-            else args[0],
-            args[1],
-        )
-        for f, args, result in reply_diff.zip_sub_op_results(
-            *update, req.result if is_required else None
-        )
-        if f in ("create", "setData") and not req.is_failed
-    ]
+    written = []
+    results = reply_diff.zip_sub_op_results(*update, req.result if is_required else None)
+    for f, args, result in results:
+        if f in ("create", "setData") and not req.is_failed:
+            path, data = args[:2]
+            if f == "create" and "s" in create_flags(args):  # The server chooses the name.
+                path = reply_diff.created_path(result)
+            written.append((path, data))
     return SessionStep(req, is_required, written=written, update=update)
 
 
@@ -296,21 +294,30 @@ def _add_dependencies(
         )
         for steps in chains
     ]
-    by_session = group_by(range(len(chains)), lambda c: session_key(chains[c][0].request))
+    by_session = group_by(
+        range(len(chains)), lambda chain_id: session_key(chains[chain_id][0].request)
+    )
 
     def with_dependencies(step: SessionStep, chain_id: int) -> SessionStep:
         req = step.request
-        others: Sequence[int] = [c for c in by_session[session_key(req)] if c != chain_id]
+        others: Sequence[int] = [
+            other for other in by_session[session_key(req)] if other != chain_id
+        ]
         if req.call_time == FOREVER:
             others = () if req.session is None else others
         elif real_time and req.kind != READ:
             others = range(len(chains))
         dependencies = [
-            (c, rank[last.invoke_line]) for c in others if (last := last_returned[c](req))
+            (other, rank[last.invoke_line])
+            for other in others
+            if (last := last_returned[other](req))
         ]
         return replace(step, dependencies=dependencies)
 
-    return [[with_dependencies(step, c) for step in steps] for c, steps in enumerate(chains)]
+    return [
+        [with_dependencies(step, chain_id) for step in steps]
+        for chain_id, steps in enumerate(chains)
+    ]
 
 
 def _next_required_steps(chain: Sequence[SessionStep]) -> list[SessionStep | None]:

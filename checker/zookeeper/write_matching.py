@@ -105,7 +105,9 @@ class ZooKeeperHistoryIndex:
         self.with_zxid = [req for req in self.requests if req.position is not None]
         self.writes: list[ZooKeeperCall] = []
         self.unplaced_writes: list[ZooKeeperCall] = []
-        for req in (req for req in self.requests if req.kind == WRITE):
+        for req in self.requests:
+            if req.kind != WRITE:
+                continue
             if req.is_failed:
                 if _entry_at_reported_zxid(req, self.log) or _is_rejected_outside_log(
                     req, self.log
@@ -118,7 +120,9 @@ class ZooKeeperHistoryIndex:
             else:
                 self.unplaced_writes.append(req)
         self.writes.sort(key=call_zxid)
-        self.write_by_zxid = {z: group[0] for z, group in group_by(self.writes, call_zxid).items()}
+        self.write_by_zxid = {
+            zxid: group[0] for zxid, group in group_by(self.writes, call_zxid).items()
+        }
 
 
 def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
@@ -129,21 +133,25 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
     """
     log = index.log
     if log.conflicts:
-        (node_a, a), (node_b, b) = log.conflicts[0]
-        first, second = _format_conflicting_entries(a, b)
+        (node_a, entry_a), (node_b, entry_b) = log.conflicts[0]
+        first, second = _format_conflicting_entries(entry_a, entry_b)
         message = (
-            f"at log index {a.index}, {node_a} holds {first}, but {node_b} holds {second}; "
+            f"at log index {entry_a.index}, {node_a} holds {first}, but {node_b} holds {second}; "
             f"{len(log.conflicts)} entries differ"
         )
-        yield _make_log_violation(LOGS_DIVERGED, message, (a, b), index)
-    for a, b in pairwise(log.entries):
-        if b.term < a.term or b.position <= a.position:
+        yield _make_log_violation(LOGS_DIVERGED, message, (entry_a, entry_b), index)
+    for previous, entry in pairwise(log.entries):
+        if entry.term < previous.term or entry.position <= previous.position:
             message = (
-                f"entry {b.index} of the log ({b.type}) is at zxid {format_zxid(b.position)}, but "
-                f"the preceding entry {a.index} ({a.type}) is at zxid {format_zxid(a.position)}"
+                f"entry {entry.index} of the log ({entry.type}) is at zxid "
+                f"{format_zxid(entry.position)}, but the preceding entry {previous.index} "
+                f"({previous.type}) is at zxid {format_zxid(previous.position)}"
             )
             yield _make_log_violation(
-                LOG_EPOCH_DECREASED if b.term < a.term else LOG_ZXID_REUSED, message, (a, b), index
+                LOG_EPOCH_DECREASED if entry.term < previous.term else LOG_ZXID_REUSED,
+                message,
+                (previous, entry),
+                index,
             )
             break
 
@@ -247,14 +255,16 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
     """
     entries = [(req, log.find_request_entry(req.session, req.seq)) for req in writes]
     applied = [req for req, entry in entries if entry and entry.error is None]
-    for req in (req for req, entry in entries if entry is None and req.is_indeterminate):
+    for req, entry in entries:
+        if entry is not None or not req.is_indeterminate:
+            continue
         successors = (
-            o
-            for o in applied
-            if (o.seq or 0) > (req.seq or 0)
-            and (req.completion_line < 0 or o.invoke_line < req.completion_line)
+            other
+            for other in applied
+            if (other.seq or 0) > (req.seq or 0)
+            and (req.completion_line < 0 or other.invoke_line < req.completion_line)
         )
-        if later := min(successors, key=lambda o: o.seq or 0, default=None):
+        if later := min(successors, key=lambda other: other.seq or 0, default=None):
             message = (
                 f"{format_request_origin(req)} was lost, but {format_request_origin(later)}, "
                 "which the same session sent while the lost write was pending, was applied"
@@ -313,9 +323,11 @@ def _make_log_violation(
     index: ZooKeeperHistoryIndex,
 ) -> Violation:
     """Build a violation of `rule` by the log `entries`, citing the requests that created them."""
-    writers = ((e, index.write_by_zxid.get(e.position)) for e in entries)
+    writers = ((entry, index.write_by_zxid.get(entry.position)) for entry in entries)
     related = [
-        req for e, req in writers if req and (req.session, req.seq) == (e.session, e.seq or 0)
+        req
+        for entry, req in writers
+        if req and (req.session, req.seq) == (entry.session, entry.seq or 0)
     ]
     line = (
         last_completion_line(*related)
@@ -323,6 +335,7 @@ def _make_log_violation(
         else max([0, *(req.completion_line for req in index.writes)])
     )
     notes = [
-        f"log, entry {e.index} at zxid {format_zxid(e.position)}: {e.description}" for e in entries
+        f"log, entry {entry.index} at zxid {format_zxid(entry.position)}: {entry.description}"
+        for entry in entries
     ]
     return Violation(rule, message, related[-1] if related else None, related, (), line, notes)

@@ -120,7 +120,7 @@ def _parse_rounds(history: History) -> list[BarrierRound]:
         filter_calls(history.calls, "enter", "compute", "leave"), key=invocation_order
     ):
         op = call.invoke
-        (round_no, _) = _round_and_participant(call)
+        round_no, participant = _round_and_participant(call)
         if op.f == "enter":
             current = rounds.setdefault(
                 (value_key(op.key), round_no), BarrierRound(op.key, round_no)
@@ -129,13 +129,15 @@ def _parse_rounds(history: History) -> list[BarrierRound]:
             inside.pop(op.process, None)
             if call.is_ok:
                 zxids = [
-                    z for z in (result_int_field(call, "ready"), call.position) if z is not None
+                    zxid
+                    for zxid in (result_int_field(call, "ready"), call.position)
+                    if zxid is not None
                 ]
                 inside[op.process] = BarrierMember(call, min(zxids, default=None))
                 current.members.append(inside[op.process])
-        elif (member := inside.get(op.process)) and _round_and_participant(
-            call
-        ) == _round_and_participant(member.enter):
+        elif member := inside.get(op.process):
+            if _round_and_participant(member.enter) != (round_no, participant):
+                continue
             if op.f == "compute":
                 member.compute = call
             else:
@@ -177,14 +179,19 @@ class DoubleBarrierChecker:
         members = [member for round_ in rounds for member in round_.members]
         left = [member for member in members if member.has_left]
         finishers = [
-            {_participant_id(m.enter) for m in round_.members if m.has_left} for round_ in rounds
+            {_participant_id(member.enter) for member in round_.members if member.has_left}
+            for round_ in rounds
         ]
         data = {"rounds": len(rounds), "complete": sum(len(ids) == self._size for ids in finishers)}
         data |= {"entered": len(members), "left": len(left), "lost": len(members) - len(left)}
+
         if not members:
             message = "no client entered a barrier"
             return CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message), data)
-        if any(result_int_field(m.enter, "czxid") is None or m.start_zxid is None for m in members):
+        if any(
+            result_int_field(member.enter, "czxid") is None or member.start_zxid is None
+            for member in members
+        ):
             message = (
                 "an `enter` operation has no zxid, so the order in which clients entered the "
                 "barrier is not known"
@@ -192,7 +199,10 @@ class DoubleBarrierChecker:
             return CheckResult.unknown(
                 FindingCode.MISSING_FIELD.finding(message, field="position"), data
             )
-        if any(m.delete_zxid is None or (m.leave and m.leave.position is None) for m in left):
+        if any(
+            member.delete_zxid is None or (member.leave and member.leave.position is None)
+            for member in left
+        ):
             message = (
                 "a `leave` operation has no zxid, so the order in which clients left the barrier "
                 "is not known"
@@ -200,6 +210,7 @@ class DoubleBarrierChecker:
             return CheckResult.unknown(
                 FindingCode.MISSING_FIELD.finding(message, field="position"), data
             )
+
         violations = [
             violation for round_ in rounds for violation in _find_early_starts(round_, self._size)
         ]
@@ -231,6 +242,7 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
             calls for _, calls in sorted(attempts.items()) if all(call.is_ok for call in calls)
         ]
         last = max((min(calls, key=_entry_zxid) for calls in acked), key=_entry_zxid, default=None)
+
         if absent := [pid for pid in range(1, size + 1) if pid not in attempts]:
             names = " and ".join(f"participant {pid}" for pid in absent)
             message += (
@@ -377,18 +389,11 @@ class BarrierProgressChecker:
             name: find_exempt_spans(history, key, self._session_timeout, self._grace_period)
             for name, key in {value_key(round_.key): round_.key for round_ in rounds}.items()
         }
-        idle = [
-            (
-                max(
-                    map(interval_length, subtract_intervals([span], exempt[value_key(round_.key)])),
-                    default=0,
-                ),
-                call,
-                round_,
-            )
-            for round_ in rounds
-            for call, span in self._longest_waits(round_)
-        ]
+        idle = []
+        for round_ in rounds:
+            for call, span in self._longest_waits(round_):
+                unexcused = subtract_intervals([span], exempt[value_key(round_.key)])
+                idle.append((max(map(interval_length, unexcused), default=0), call, round_))
         if not idle:
             message = "no round was attempted by all participants"
             return CheckResult.unknown(
@@ -398,13 +403,14 @@ class BarrierProgressChecker:
         data = {"longest_ns": longest}
         if longest <= self._limit:
             return CheckResult(Verdict.VALID, None, data)
+
         phase = "begin" if call.invoke.f == "enter" else "end"
         explanation = (
             f"the barrier is stuck: {format_process(call)} waited {format_duration(longest)} for "
             f"round {round_.number} to {phase}, although all participants were waiting and there "
             f"was no fault; the limit is {format_duration(self._limit)}"
         )
-        others = [c for c in round_.enter_calls if c is not call and phase == "begin"]
+        others = [enter for enter in round_.enter_calls if enter is not call and phase == "begin"]
         headline = (
             f"the barrier was stuck for {format_duration(longest)}, though there was no fault"
         )

@@ -215,16 +215,21 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
     numbers = sorted(set(seen))[-MAX_SHOWN_CONFIGS:]
     newest_write = writes[numbers[-1]]
     newest = numbers[-1]
-    parts = " and ".join(f"{seen.count(n)} from configuration {n}" for n in numbers)
+    parts = " and ".join(f"{seen.count(number)} from configuration {number}" for number in numbers)
     message = (
         f"{format_process(read)} read {seen} of key {read.invoke.key}: its {len(seen)} parts "
         f"include {parts}, so {format_process(newest_write)} was writing configuration {newest} "
         "during the read, and the reader did not retry"
     )
-    edges = [make_edge(writes[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
+    edges = [
+        make_edge(writes[number], read, "wr", f"part {seen.index(number) + 1} is {number}")
+        for number in numbers
+    ]
     old_part = next(i for i, value in enumerate(seen) if value != newest)
     edges.append(make_edge(read, newest_write, "rw", f"part {old_part + 1} is not {newest} yet"))
-    return Violation(CONFIG_MIXED, message, read, tuple(writes[n] for n in numbers), edges)
+    return Violation(
+        CONFIG_MIXED, message, read, tuple(writes[number] for number in numbers), edges
+    )
 
 
 def _check_session_order(

@@ -262,10 +262,10 @@ def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Ca
 
     `observer` is the first call that saw that value or a higher one.
     """
-    last = [call for call in increments if _counter_value(call) < value][-1:]
-    context = (
-        f", after {format_process(last[0])} had produced {_counter_value(last[0])}" if last else ""
-    )
+    last = [call for call in increments if _counter_value(call) < value][-1:]  # At most one call.
+    context = ""
+    if last:
+        context = f", after {format_process(last[0])} had produced {_counter_value(last[0])}"
     message = (
         f"{_format_action(observer)}{context}: no increment, acknowledged or indeterminate, can "
         f"have raised the counter to {value}"

@@ -100,17 +100,21 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
     with_zxid = [term for term in terms if term.acquire.position is not None]
     with_zxid.sort(key=lambda term: (call_zxid(term.acquire), -term.token))
     for new, old in find_regressions(with_zxid, lambda term: term.token):
-        a = new.acquire
-        b = old.acquire
+        first = new.acquire
+        second = old.acquire
         high = format_zxid(new.token)
         low = format_zxid(old.token)
         message = (
-            f"{format_process(b)} was elected {format_at_zxid(b)} with token {low}, although "
-            f"{format_process(a)} had been elected at zxid {format_zxid(a.position)} with the "
-            f"newer token {high}; the older candidate must lead first"
+            f"{format_process(second)} was elected {format_at_zxid(second)} with token {low}, "
+            f"although {format_process(first)} had been elected at zxid "
+            f"{format_zxid(first.position)} with the newer token {high}; the older candidate must "
+            "lead first"
         )
-        edges = (zxid_edge(a, b, "zxid"), make_edge(b, a, "token", f"{low} is below {high}"))
-        yield Violation(OLDER_LEADER_ELECTED, message, b, (a,), edges)
+        edges = (
+            zxid_edge(first, second, "zxid"),
+            make_edge(second, first, "token", f"{low} is below {high}"),
+        )
+        yield Violation(OLDER_LEADER_ELECTED, message, second, (first,), edges)
 
 
 def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
@@ -151,5 +155,6 @@ def _leaderless_durations(terms: TenureSequence) -> Iterator[Nanos]:
     for term, following in pairwise(terms):
         if term.release_zxid is None:
             alive_times = [call.end_time for call in (term.acquire, *term.writes) if call.is_ok]
-            alive_times += [term.end_time] if term.holder_crashed and term.end_time else []
+            if term.holder_crashed and term.end_time:
+                alive_times.append(term.end_time)
             yield max(0, following.acquire.end_time - max(alive_times))

@@ -290,6 +290,7 @@ def check_tenures(
     ]
     if violations:
         return result_with_counts(history, violations, data)
+
     writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
     if not tenures:
         finding = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -343,16 +344,20 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
     """
     acquires = [tenure.acquire for tenure in tenures]
     highest_before = index_max_before(acquires, _fencing_token)
-    for b in acquires:
-        if (a := highest_before(b)) and _fencing_token(a) > _fencing_token(b):
-            old = format_zxid(_fencing_token(b))
-            new = format_zxid(_fencing_token(a))
+    for later in acquires:
+        if (earlier := highest_before(later)) and _fencing_token(earlier) > _fencing_token(later):
+            old = format_zxid(_fencing_token(later))
+            new = format_zxid(_fencing_token(earlier))
             message = (
-                f"{format_process(b)} was given the fencing token {old}, though "
-                f"{format_process(a)} had been given the higher token {new} before that call began"
+                f"{format_process(later)} was given the fencing token {old}, though "
+                f"{format_process(earlier)} had been given the higher token {new} before that "
+                "call began"
             )
-            edges = (make_edge(a, b, "rt"), make_edge(b, a, "token", f"{old} is below {new}"))
-            yield Violation(TOKEN_NOT_INCREASING, message, b, (a,), edges)
+            edges = (
+                make_edge(earlier, later, "rt"),
+                make_edge(later, earlier, "token", f"{old} is below {new}"),
+            )
+            yield Violation(TOKEN_NOT_INCREASING, message, later, (earlier,), edges)
 
 
 def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
@@ -407,17 +412,20 @@ def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
     with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
     with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), tenure.token))
     for new, old in find_regressions(with_zxid, lambda tenure: tenure.token):
-        a = new.acquire
-        b = old.acquire
+        first = new.acquire
+        second = old.acquire
         high = format_zxid(new.token)
         low = format_zxid(old.token)
         message = (
-            f"{format_process(a)} held the lock {format_at_zxid(a)} with token {high}, though the "
-            f"znode of {format_process(b)}, with the older token {low}, still existed "
-            f"{format_at_zxid(b)}"
+            f"{format_process(first)} held the lock {format_at_zxid(first)} with token {high}, "
+            f"though the znode of {format_process(second)}, with the older token {low}, still "
+            f"existed {format_at_zxid(second)}"
         )
-        edges = (zxid_edge(a, b, "zxid"), make_edge(b, a, "token", f"{low} is below {high}"))
-        yield Violation(old.vocab.two_holders_rule, message, a, (b,), edges)
+        edges = (
+            zxid_edge(first, second, "zxid"),
+            make_edge(second, first, "token", f"{low} is below {high}"),
+        )
+        yield Violation(old.vocab.two_holders_rule, message, first, (second,), edges)
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
@@ -435,7 +443,9 @@ def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterat
         if call.is_ok and call.position is not None
     ]
     if not fenced:  # At equal zxids, writes sort first: the acquire saw a state with them.
-        events += [(s, s.acquire) for s in tenures if s.acquire.position is not None]
+        events += [
+            (tenure, tenure.acquire) for tenure in tenures if tenure.acquire.position is not None
+        ]
     events.sort(key=lambda event: call_zxid(event[1]))
     for (new, earlier), (old, write) in find_regressions(events, lambda event: event[0].token):
         if write is not old.acquire:
@@ -494,13 +504,17 @@ class LockAtomicityChecker:
         with mixed values (`torn`), and the znodes that were repaired.
         """
         reads = [
-            (s.acquire, call)
-            for s in parse_tenures(history)
-            for call in s.reads
+            (tenure.acquire, call)
+            for tenure in parse_tenures(history)
+            for call in tenure.reads
             if result_list(call)
         ]
         reads.sort(key=lambda pair: pair[1].invoke.time)
-        torn = [(a, read) for a, read in reads if any(v != read.result[0] for v in read.result)]
+        torn = [
+            (acquire, read)
+            for acquire, read in reads
+            if any(value != read.result[0] for value in read.result)
+        ]
         repaired = sum(as_int(call.result) or 0 for call in ok_calls(history.calls, "repair"))
         data = {"reads": len(reads), "torn": len(torn), "repaired": repaired}
         if torn:
@@ -525,9 +539,9 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
     token = format_zxid(result_int_field(acquire, "token"))
     writes = filter_calls(history.calls, "write")
     writers = [
-        c
-        for c in writes
-        if values_equal(c.invoke.key, read.invoke.key) and c.invoke.value in values
+        call
+        for call in writes
+        if values_equal(call.invoke.key, read.invoke.key) and call.invoke.value in values
     ]
     message = f"{format_process(read)}, which held the lock with token {token}, read {list(values)}"
     if interrupted := next((call for call in writers if not call.is_ok), None):
@@ -618,7 +632,7 @@ class LockProgressChecker:
         """
         history_end = max(history.times, default=0)
         by_key_name = group_by(
-            parse_tenures(history, self._vocab), lambda s: value_key(s.acquire.invoke.key)
+            parse_tenures(history, self._vocab), lambda tenure: value_key(tenure.acquire.invoke.key)
         )
         for calls in group_by_key(filter_calls(history.calls, self._vocab.acquire_op)):
             key = calls[0].invoke.key
@@ -635,18 +649,19 @@ class LockProgressChecker:
             )
             exempt += self._find_unseen_orphan_spans(history, calls, waits)
             for tenure in by_key_name.get(value_key(key), ()):
-                exempt.append(
-                    (
-                        tenure.acquire.end_time,
-                        history_end if tenure.end_time is None else tenure.end_time,
-                    )
-                )
+                held_until = history_end if tenure.end_time is None else tenure.end_time
+                exempt.append((tenure.acquire.end_time, held_until))
+
             start, end = max(
                 subtract_intervals(merge_intervals(waits), merge_intervals(exempt)),
                 key=interval_length,
                 default=(0, 0),
             )
-            waiters = [c for c, (a, b) in zip(calls, waits, strict=True) if a < end and b > start]
+            waiters = [
+                call
+                for call, (wait_start, wait_end) in zip(calls, waits, strict=True)
+                if wait_start < end and wait_end > start
+            ]
             yield key, (start, end), min(waiters or calls, key=lambda call: call.invoke.time)
 
     def _find_unseen_orphan_spans(
@@ -659,11 +674,13 @@ class LockProgressChecker:
         """
         faults = find_fault_intervals(history)
         owners = {op.session: op.process for op in history.ops if op.is_client and op.session}
-        by_process = group_by(zip(acquires, waits, strict=True), lambda it: it[0].invoke.process)
+        waits_by_process: dict[int | str, list[Interval]] = {}
+        for acquire, wait in zip(acquires, waits, strict=True):
+            waits_by_process.setdefault(acquire.invoke.process, []).append(wait)
+
         for op in filter(_abandons_session, history.ops):
             expiry = _find_expiry(op.time, faults, self._session_timeout, self._grace_period)
-            for process, own in by_process.items():
-                queued = [wait for _, wait in own]
+            for process, queued in waits_by_process.items():
                 may_own = owners.get(op.session or "", process) == process
                 if may_own and any(start <= op.time <= end for start, end in queued):
                     yield from subtract_intervals([(op.time, expiry + self._grace_period)], queued)
