@@ -218,6 +218,8 @@ def build_columns(
     types = fields["type"]
     if require_native and (not encoder.is_numbered or (time < 0).any()):
         return None
+
+    # A missing time is -1, and so is the process of an event that has no client.
     is_timed = bool(((time >= 0) & (process >= 0)).any())
     lacks_times = is_timed and ((time < 0) & (process >= 0)).any()
     if lacks_times or not ((types == INVOKE_CODE) & (process >= 0)).any():
@@ -228,6 +230,7 @@ def build_columns(
         is_timed = len(time) <= 2 or bool((time != time[0]).any())
     if not is_timed:
         time[:] = np.arange(len(time))
+
     non_client_ops = {
         i: Op(i, int(time[i]), *event[2:]) for i, event in encoder.non_client_events.items()
     }

@@ -158,7 +158,7 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
         return PhraseTemplate(
             "multi ({})",
             "multi ({})",
-            parts=[_describe_request(str(p[0]), p[1:]) for p in argument],
+            parts=[_describe_request(str(part[0]), part[1:]) for part in argument],
         )
     path, *rest = argument if _is_list(argument) else [argument]
     if f in ZNODE_OPS and isinstance(path, str) and path.startswith("/"):
@@ -204,7 +204,9 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
     row = _describe_generic_op(
         f, UnquotedText(path), *data, *(option for option in options if option is not False)
     )
-    long = "{} {}" + ("" if data in ([], [None]) else f" {preposition} {{}}")
+    long = "{} {}"
+    if data and data[0] is not None:
+        long += f" {preposition} {{}}"
     return PhraseTemplate(long, row.short, row.values)
 
 
@@ -221,10 +223,10 @@ def _describe_outcome(call: Call) -> PhraseTemplate:
     if call.is_failed and completion.observed is not UNSET:
         return PhraseTemplate("failed, having observed {},", "✗ saw {}", [completion.observed])
     if call.is_failed:
-        reason = (
-            [] if completion.code is None else [UnquotedText(format_op_error(completion.code, 20))]
-        )
-        return PhraseTemplate("failed", "✗" + " {}" * len(reason), reason)
+        if completion.code is None:
+            return PhraseTemplate("failed", "✗", [])
+        reason = UnquotedText(format_op_error(completion.code, 20))
+        return PhraseTemplate("failed", "✗ {}", [reason])
     is_echo = completion.value == call.invoke.value and f != "increment"
     if f not in QUERY_OPS and (completion.value is None or is_echo):
         return PhraseTemplate("was acknowledged", "✓")
@@ -325,7 +327,7 @@ def join_truncated(texts: Iterable[str], max_items: int = 3) -> str:
     """Join the first `max_items` strings, and count the rest: "a, b, c and 2 more"."""
     texts = list(texts)
     return ", ".join(texts[:max_items]) + (
-        f" and {len(texts) - max_items:,} more" if texts[max_items:] else ""
+        f" and {len(texts) - max_items:,} more" if len(texts) > max_items else ""
     )
 
 

@@ -543,7 +543,10 @@ def load_line_by_line(data: bytes, source: str) -> History:
 
 def _line_numbers(data: bytes, op_count: int) -> list[int] | None:
     """Return each op's line number, or None if no line is blank (op `i` is on line `i + 1`)."""
-    if data.count(b"\n") + (not data.endswith(b"\n")) == op_count:
+    line_count = data.count(b"\n")
+    if not data.endswith(b"\n"):
+        line_count += 1
+    if line_count == op_count:
         return None
     return [number for number, line in enumerate(BytesIO(data), 1) if not line.isspace()]
 

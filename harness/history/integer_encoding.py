@@ -148,7 +148,9 @@ def decode_value(a: int, b: int, objects: Sequence[Any]) -> Any:
 
     `objects` is the interner's table of non-integer values. A pair is returned as a tuple.
     """
-    first = a if a > NULL else None if a == NULL else objects[ABSENT - 1 - a]
+    first: Any = a
+    if a <= NULL:
+        first = None if a == NULL else objects[ABSENT - 1 - a]
     return first if b == ABSENT else (first, decode_value(b, ABSENT, objects))
 
 

@@ -94,7 +94,7 @@ def freeze(value: Any) -> Any:
         return tuple([freeze(item) for item in value])
     if isinstance(value, dict):
         is_flat = SELF_KEYED_TYPES.issuperset(map(type, value.values()))
-        pairs = value.items() if is_flat else [(k, freeze(item)) for k, item in value.items()]
+        pairs = value.items() if is_flat else [(key, freeze(item)) for key, item in value.items()]
         if _STRING_TYPE.issuperset(map(type, value)):
             return FrozenMap(sorted(pairs))
         return FrozenMap(sorted(pairs, key=lambda pair: format_key_name(pair[0])))

@@ -255,7 +255,7 @@ def _invent_identifier(values: Sequence[Any]) -> Any:
     if has_fixed_length and len(last) >= _MIN_RANDOM_ID_LENGTH:
         tail = re.sub("[g-zG-Z]", "0", last[-_CHANGED_CHARACTERS:]).translate(_ROTATED)
         return last[:-_CHANGED_CHARACTERS] + tail
-    changed = re.sub(r"\d+(?=\D*$)", lambda it: str(int(it[0]) + _UNREACHED_OFFSET), last)
+    changed = re.sub(r"\d+(?=\D*$)", lambda match: str(int(match[0]) + _UNREACHED_OFFSET), last)
     return changed if changed != last else f"{last}0"
 
 

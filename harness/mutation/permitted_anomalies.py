@@ -70,7 +70,10 @@ PERMITTED_MUTATIONS = (
     PermittedMutation("long-fork", "old", ORDER_ONLY_REASON),
     PermittedMutation("lost-writes", "old", "only the final reads are checked"),
     PermittedMutation(
-        "lost-writes", "twice", "`duplicates: true`", lambda it: bool(it.get("duplicates"))
+        "lost-writes",
+        "twice",
+        "`duplicates: true`",
+        lambda options: bool(options.get("duplicates")),
     ),
     PermittedMutation("sequential", "dropped", ORDER_ONLY_REASON),
     PermittedMutation("sequential", "old", ORDER_ONLY_REASON),

@@ -283,9 +283,10 @@ class FracturedRead(Mutation):
             return completion
         if writes := op_semantics.get_final_writes(op):
             txn = {key: (*write, self._latest_values.get(key)) for key, write in writes.items()}
-            self._recent_txns = (
-                [*recent_txns[-MAX_RECENT_TXNS:], txn] if len(txn) > 1 else recent_txns
-            )
+            if len(txn) > 1:
+                self._recent_txns = [*recent_txns[-MAX_RECENT_TXNS:], txn]
+            else:
+                self._recent_txns = recent_txns
         elif now >= self.start_time and not self.effect:
             for write in reversed(recent_txns):
                 if (value := _fracture_read(op, completion.value, write)) is not None:
@@ -325,7 +326,7 @@ def _fracture_read(op: Op, result: Any, writes: TxnWrites) -> Any:
         f, new, before = writes[key]
         if f != APPEND or value[-1] == new:
             old = list(value[:-1]) if f == APPEND else before
-            return [[f, k, old if k == key else v] for f, k, v in result]
+            return [[f, read_key, old if read_key == key else seen] for f, read_key, seen in result]
     return None
 
 

@@ -309,7 +309,8 @@ def format_edn(value: Any) -> str:
         text = value.replace("\\", "\\\\").replace('"', '\\"')
         return '"' + text.replace("\n", "\\n").replace("\t", "\\t").replace("\r", "\\r") + '"'
     if isinstance(value, Mapping):
-        return "{" + ", ".join(f"{format_edn(k)} {format_edn(v)}" for k, v in value.items()) + "}"
+        entries = (f"{format_edn(key)} {format_edn(member)}" for key, member in value.items())
+        return "{" + ", ".join(entries) + "}"
     if isinstance(value, (list, tuple)):
         return "[" + " ".join(map(format_edn, value)) + "]"
     if isinstance(value, (set, frozenset)):

@@ -51,7 +51,8 @@ def iter_entry_batches(data: bytes, source: str, fields: frozenset[str]) -> Iter
     start = scanner.offset
     while True:
         is_head = scanner.offset < start + _HEAD_BYTES
-        head_size = scanner.offset if head_size < start + _HEAD_BYTES else head_size
+        if head_size < start + _HEAD_BYTES:
+            head_size = scanner.offset
         batch = EntryBatch(*scanner.scan_entries(scanner.offset + (1 if is_head else _BATCH_BYTES)))
         if batch.entries:
             yield batch
@@ -60,6 +61,7 @@ def iter_entry_batches(data: bytes, source: str, fields: frozenset[str]) -> Iter
             yield _convert_entry(form, SourceLocation(source, line), fields, notations)
         else:
             break
+
     # What remains is the end of the file, or an error. The parser gets the file with blank lines in
     # place of most entries, so that it reports the same error as for the whole file.
     done = data[:head_size].decode()

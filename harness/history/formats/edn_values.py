@@ -236,6 +236,13 @@ def _parse_number(atom: str) -> Any:
         raise ValueError(f"{problem}: {truncate_middle(atom, 60)!r}") from None
 
 
+def _decode_escape(match: re.Match[str]) -> str:
+    escape = match[1]
+    if len(escape) == len("uXXXX"):
+        return chr(int(escape[1:], 16))
+    return _ESCAPES.get(escape, escape)
+
+
 def unescape(text: str) -> str:
     """Replace the backslash escapes in an EDN string with the characters that they denote."""
     if "\\" not in text:
@@ -244,9 +251,7 @@ def unescape(text: str) -> str:
         return _decode_json_string(f'"{text}"')
     except DecodeError:
         pass
-    text = _ESCAPE.sub(
-        lambda m: chr(int(m[1][1:], 16)) if len(m[1]) == 5 else _ESCAPES.get(m[1], m[1]), text
-    )
+    text = _ESCAPE.sub(_decode_escape, text)
     # This joins surrogate pairs.
     return text.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
 

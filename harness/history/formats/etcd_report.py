@@ -422,10 +422,9 @@ class _FileObjectSource:
         if not offset <= start <= offset + len(buffer) - size:
             if size > _READ_AHEAD_BYTES:
                 return self._read(file_index, start, size)
-            offset, buffer = self._read_ahead[file_index] = (
-                start,
-                self._read(file_index, start, _READ_AHEAD_BYTES),
-            )
+            offset = start
+            buffer = self._read(file_index, start, _READ_AHEAD_BYTES)
+            self._read_ahead[file_index] = offset, buffer
         return buffer[start - offset : start - offset + size]
 
     def locate(self, index: int) -> ReportLocation:

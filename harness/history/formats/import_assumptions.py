@@ -98,13 +98,15 @@ def detect_echoed_increments(history: History, increment_ops: Collection[str]) -
         columns is not None and not {*increment_ops, "txn"} & set(columns.f_names)
     ):
         return False
+
     reads: list[tuple[int, Any]] = []  # (invocation index, result)
     last_echo = 0  # The index of the last completion that repeats its amount.
-    echoed: list[Any] = [0]
+    echoed: list[Any] = [0]  # The initial total, and then each repeated amount.
     indeterminate: list[Any] = []
     for i, type_, f, value, result in iter_single_key_ops(history, history.invocation_indices):
         if f not in increment_ops:
-            reads += [(i, result)] if type_ == OK else []
+            if type_ == OK:
+                reads.append((i, result))
         elif type_ == INFO or result is None:  # Consistent with both conventions.
             indeterminate.append(value)
         elif result != value:
@@ -112,11 +114,14 @@ def detect_echoed_increments(history: History, increment_ops: Collection[str]) -
         else:
             echoed.append(value)
             last_echo = history.partner[i]
+
     if len(echoed) == 1:
         return False
     numbers = [number for _, number in reads if is_number(number)]
     if len(echoed) == 2:  # With a single increment, any later read of another number decides.
-        return True if any(i > last_echo and (n or 0) != echoed[1] for i, n in reads) else None
+        return (
+            True if any(i > last_echo and (total or 0) != echoed[1] for i, total in reads) else None
+        )
     if not indeterminate:
         return True if any(number not in echoed for number in numbers) else None
     lowest = min(echoed) + sum(value for value in indeterminate if is_number(value) and value < 0)
@@ -145,7 +150,8 @@ def iter_single_key_ops(
         if op.f == "txn" and op.value:
             returned = result if type_ == OK and result else [[None] * 3] * len(op.value)
             yield from (
-                (i, type_, a[0], a[2], b[2]) for a, b in zip(op.value, returned, strict=True)
+                (i, type_, request[0], request[2], reply[2])
+                for request, reply in zip(op.value, returned, strict=True)
             )
         elif op.key is UNSET and isinstance(keys := op.value or result, dict):
             arguments, returned = (

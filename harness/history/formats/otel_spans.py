@@ -67,6 +67,7 @@ def read_spans(text: str, source: str) -> HistoryTable:
             raise HistoryError(
                 f"{source}:{line}: invalid OpenTelemetry spans: {reason}", path=source, line=line
             ) from None
+
         starts = _SPAN_MARKER.finditer(raw)
         offset = 0
         for cells in spans:
@@ -75,12 +76,14 @@ def read_spans(text: str, source: str) -> HistoryTable:
                 offset = start.end()
             count += 1
             records.setdefault(repr(cells) if cells["span.id"] else count, (line, cells))
+
     notes = []
     if duplicates := count - len(records):  # Exporters resend spans that were not acknowledged.
         notes.append(f"ignored duplicate spans: {duplicates:,}")
     hosts = {str(cells.get("host.name")) for _, cells in records.values()} - {"None"}
     if len(hosts) > 1:
         notes.append(f"the spans are from {len(hosts)} hosts: assuming that their clocks agree")
+
     lines = [line for line, _ in records.values()]
     spans = [cells for _, cells in records.values()]
     names = dict.fromkeys(name for cells in spans for name in cells)
@@ -173,6 +176,7 @@ def _add_derived_cells(cells: dict[str, Any], events: Any, links: list[Any]) -> 
     if cells["span.status"] != "ok":  # An explicit ok means that the exception was handled.
         names = (str(event.get("name")) for event in events or ())
         failures += filter(_FAILURE_EVENT.search, names)
+
     derived = {
         "span.failure": next(iter(failures), None),
         "span.not_found": next(iter(not_found), None),

@@ -74,12 +74,13 @@ def _iter_ancestors(
     queue = [span]
     for child in queue:
         # In Zipkin's model, a server span shares the ID of its client span.
-        shared = spans_by_id[child["span.id"]] if child["span.id"] else []
-        parents = [
-            other
-            for other in (shared if child["span.kind"] == "server" else ())
-            if other["span.kind"] == "client" and other["span.trace"] == child["span.trace"]
-        ]
+        parents = []
+        if child["span.id"] and child["span.kind"] == "server":
+            parents = [
+                other
+                for other in spans_by_id[child["span.id"]]
+                if other["span.kind"] == "client" and other["span.trace"] == child["span.trace"]
+            ]
         for parent_id in filter(None, (child["span.parent"], *child["span.links"])):
             matches = spans_by_id.get(parent_id, [])
             in_trace = [other for other in matches if other["span.trace"] == child["span.trace"]]
