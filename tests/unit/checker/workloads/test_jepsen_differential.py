@@ -353,5 +353,5 @@ def test_sequential_and_adya_agree_with_jepsen(seeds: Seeds) -> None:
             for kind in ("invoke", type_):
                 ops.append(Op(len(ops), len(ops), 0, kind, "insert", [key, [None, 1]]))
         verdict, data = run_checker(WriteSkewChecker(), History(ops))
-        assert (verdict == "invalid") == (max(oks.values()) > 1)
+        assert (verdict == "invalid") == (max(oks.values(), default=0) > 1)
         assert data["illegal"] == {str(key): n for key, n in oks.items() if n > 1}
