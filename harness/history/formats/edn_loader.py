@@ -20,17 +20,8 @@ from weaklink.harness.history.formats.general_loader import (
     history_from_rows,
 )
 from weaklink.harness.history.formats.missing_fields import EventRow
-from weaklink.harness.history.history import (
-    History,
-    is_large_file,
-    try_build_columnar,
-)
-from weaklink.harness.history.op import (
-    FAIL,
-    INFO,
-    Op,
-    OpFields,
-)
+from weaklink.harness.history.history import History, is_large_file, try_build_columnar
+from weaklink.harness.history.op import FAIL, INFO, Op, OpFields
 from weaklink.harness.history.values import values_equal
 
 _EDN_FIELDS = frozenset([*Op.__struct_fields__, *DETAIL_FIELDS])

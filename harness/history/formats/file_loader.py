@@ -13,12 +13,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import (
-    HistoryError,
-    SourceLocation,
-    UserError,
-    suggest_spelling,
-)
+from weaklink.harness.base.errors import HistoryError, SourceLocation, UserError, suggest_spelling
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.edn_loader import iter_edn_rows, load_edn
@@ -51,11 +46,7 @@ from weaklink.harness.history.formats.tabular.csv_reader import (
 )
 from weaklink.harness.history.formats.tabular.events import TableEvents
 from weaklink.harness.history.formats.text_encoding import to_utf8
-from weaklink.harness.history.history import (
-    History,
-    is_large_file,
-    try_build_columnar,
-)
+from weaklink.harness.history.history import History, is_large_file, try_build_columnar
 
 FORMATS = ("jsonl", "edn", "log", "csv", "spans")
 

@@ -13,26 +13,12 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import (
-    HistoryError,
-    SourceLocation,
-    truncate_middle,
-)
+from weaklink.harness.base.errors import HistoryError, SourceLocation, truncate_middle
 from weaklink.harness.history.formats.edn_values import EdnKeyword, strip_notation
 from weaklink.harness.history.formats.missing_fields import EventRow, infer_missing_fields
-from weaklink.harness.history.history import (
-    History,
-    validate_op_types,
-)
+from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.integer_encoding import encode_events, pack_columns
-from weaklink.harness.history.op import (
-    FAIL,
-    INFO,
-    INVOKE,
-    OP_TYPES,
-    Op,
-    OpFields,
-)
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OP_TYPES, Op, OpFields
 from weaklink.harness.history.values import to_json_data
 
 # Fields of Jepsen's causal and kafka workloads, and of Maelstrom's counters.

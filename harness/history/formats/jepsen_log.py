@@ -10,10 +10,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from weaklink.harness.base.errors import (
-    HistoryError,
-    SourceLocation,
-)
+from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.history.formats.edn import loads
 from weaklink.harness.history.formats.edn_values import NotationTable
 from weaklink.harness.history.formats.general_loader import (
@@ -21,14 +18,8 @@ from weaklink.harness.history.formats.general_loader import (
     normalize_op,
     op_from_fields,
 )
-from weaklink.harness.history.history import (
-    History,
-    json_decode_error,
-)
-from weaklink.harness.history.op import (
-    JSON_DECODE_ERRORS,
-    Op,
-)
+from weaklink.harness.history.history import History, json_decode_error
+from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
 
 JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
 # Operation lines in jepsen.log and history.txt. Tabs or spaces separate the process, type, f and

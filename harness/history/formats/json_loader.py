@@ -13,10 +13,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
 
-from weaklink.harness.base.errors import (
-    HistoryError,
-    SourceLocation,
-)
+from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.history.formats.general_loader import (
     LenientOp,
@@ -34,10 +31,7 @@ from weaklink.harness.history.history import (
     try_build_columnar,
     try_load_columnar,
 )
-from weaklink.harness.history.op import (
-    JSON_DECODE_ERRORS,
-    Op,
-)
+from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
 
 HEAD_BYTES = 65536  # How much of a file is examined to recognize its format and fields.
 JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')

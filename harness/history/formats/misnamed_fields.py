@@ -5,23 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from weaklink.harness.base.errors import (
-    HistoryError,
-)
+from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.json_loader import (
     HEAD_BYTES,
     JSON_ARRAY_START,
     iter_json_rows,
 )
 from weaklink.harness.history.formats.missing_fields import EventRow
-from weaklink.harness.history.history import (
-    History,
-)
-from weaklink.harness.history.op import (
-    INVOKE,
-    OK,
-    Op,
-)
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import INVOKE, OK, Op
 
 _VALUELESS_OPS = frozenset({"acquire", "release"})  # Lock operations.
 _RESULT_FIELDS = ("result", "output", "response", "return")  # Common names for a result.

@@ -7,11 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.harness.history.formats.tabular.op_kinds import is_read_only_txn
-from weaklink.harness.history.op import (
-    INVOKE,
-    NEMESIS,
-    WATCH,
-)
+from weaklink.harness.history.op import INVOKE, NEMESIS, WATCH
 from weaklink.harness.history.values import values_equal
 
 EventRow = tuple[int, dict[str, Any]]  # (line number, fields)

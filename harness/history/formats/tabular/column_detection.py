@@ -2,14 +2,8 @@
 
 from __future__ import annotations
 
-from weaklink.harness.history.formats.column_mapping import (
-    DEFAULT_COLUMN_NAMES,
-    ColumnMapping,
-)
-from weaklink.harness.history.formats.table_cells import (
-    is_null,
-    parse_boolean,
-)
+from weaklink.harness.history.formats.column_mapping import DEFAULT_COLUMN_NAMES, ColumnMapping
+from weaklink.harness.history.formats.table_cells import is_null, parse_boolean
 from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
 from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable, normalize_column_name

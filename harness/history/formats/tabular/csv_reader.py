@@ -9,9 +9,7 @@ from itertools import compress
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.cell_kernels import CsvColumns
-from weaklink.harness.history.formats.column_mapping import (
-    DEFAULT_COLUMN_NAMES,
-)
+from weaklink.harness.history.formats.column_mapping import DEFAULT_COLUMN_NAMES
 from weaklink.harness.history.formats.tabular.table import HistoryTable, normalize_column_name
 
 _QUOTING_HINT = 'Enclose a cell that contains quotes in "...", and double the quotes inside it'

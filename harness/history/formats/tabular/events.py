@@ -9,9 +9,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.harness.base.errors import HistoryError, truncate_middle
-from weaklink.harness.history.formats.column_mapping import (
-    ColumnMapping,
-)
+from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.table_cells import (
     NULL_WORDS,
     is_empty,

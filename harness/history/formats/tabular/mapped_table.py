@@ -9,15 +9,8 @@ from typing import Any
 from msgspec import UNSET, json
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.column_mapping import (
-    ColumnMapping,
-)
-from weaklink.harness.history.formats.table_cells import (
-    is_empty,
-    is_null,
-    parse_boolean,
-    parse_key,
-)
+from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.table_cells import is_empty, is_null, parse_boolean, parse_key
 from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK

@@ -7,9 +7,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from itertools import compress
 
-from weaklink.harness.history.formats.column_mapping import (
-    NANOS_PER_UNIT,
-)
+from weaklink.harness.history.formats.column_mapping import NANOS_PER_UNIT
 from weaklink.harness.history.formats.span_nesting import SpanOperation, merge_nested_spans
 from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
 from weaklink.harness.history.formats.tabular.op_kinds import VALUELESS_OPS

@@ -7,9 +7,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any
 
-from weaklink.harness.history.formats.column_mapping import (
-    NANOS_PER_UNIT,
-)
+from weaklink.harness.history.formats.column_mapping import NANOS_PER_UNIT
 from weaklink.harness.history.formats.table_cells import (
     NUMERIC_TIME,
     find_shapes,
