@@ -102,11 +102,13 @@ def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
 def _open_clusters(item: pytest.Item) -> list[Cluster]:
     """Return the running clusters that a test started, or received from any of its fixtures."""
     module = sys.modules.get("weaklink.harness.cluster.client")  # Most tests never import it.
+    if module is None:
+        return []
     clusters = []
-    for value in getattr(item, "funcargs", {}).values() if module else ():
+    for value in getattr(item, "funcargs", {}).values():
         if type(value) is WeaklinkFixture:
             clusters += value.clusters
-        elif module and type(value) is module.Cluster:  # `isinstance` would evaluate lazy proxies.
+        elif type(value) is module.Cluster:  # `isinstance` would evaluate lazy proxies.
             clusters.append(value)
     return [cluster for cluster in dict.fromkeys(clusters) if not cluster.is_closed]
 

@@ -108,7 +108,8 @@ class CommandWithProgram(CommandWithExamples):
         """Parse the command line in the way that its first argument calls for."""
         ctx.allow_interspersed_args = False
         ctx.ignore_unknown_options = True
-        words = self.make_parser(ctx).parse_args(list(args))[0].get(self.arguments[0].name)
+        values, _, _ = self.make_parser(ctx).parse_args(list(args))
+        words = values.get(self.arguments[0].name)
         if isinstance(words, tuple) and words and words[0].endswith(YAML_SUFFIXES):
             ctx.allow_interspersed_args = True
             ctx.ignore_unknown_options = False

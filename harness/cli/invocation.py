@@ -78,26 +78,10 @@ def _invoke_command(
     Any exception is printed as an error message and converted to an exit code.
     """
     argv = list(sys.argv[1:] if arguments is None else arguments)
-    wants_json = "--json" in takewhile("--".__ne__, argv)  # The parser consumes `argv`.
+    # Look for --json now, because the parser consumes `argv` and may fail.
+    wants_json = "--json" in takewhile(lambda word: word != "--", argv)
     try:
-        _check_stdio_and_cwd()
-        if instruction := os.environ.get(COMPLETION_VARIABLE):
-            from click.shell_completion import shell_complete
-
-            return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
-        argv, warnings = translate_arguments(command, argv)
-        for warning in warnings:
-            print(warning, file=sys.stderr)
-        # Calling the command directly would turn Ctrl-C into an exit code and discard its notes.
-        with command.make_context(program_name, argv) as context:
-            from weaklink.harness.cli.terminal import print_plan_warnings
-
-            with print_plan_warnings():
-                result = command.invoke(context)
-        sys.stdout.flush()
-        if context.invoked_subcommand in CHECKING_COMMANDS:
-            _note_uncompiled_kernels()
-        return result if isinstance(result, int) else 0
+        return _parse_and_invoke(command, program_name, argv)
     except click.exceptions.Exit as exit_request:
         return exit_request.exit_code
     except click.ClickException as error:
@@ -126,6 +110,29 @@ def _invoke_command(
         if wants_json:
             _print_json_error(error, EXIT_ERROR)
         return _print_error(_report_internal_error(error), EXIT_ERROR)
+
+
+def _parse_and_invoke(command: click.Command, program_name: str, argv: list[str]) -> int:
+    _check_stdio_and_cwd()
+    if instruction := os.environ.get(COMPLETION_VARIABLE):
+        from click.shell_completion import shell_complete
+
+        return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
+
+    argv, warnings = translate_arguments(command, argv)
+    for warning in warnings:
+        print(warning, file=sys.stderr)
+
+    # Calling the command directly would turn Ctrl-C into an exit code and discard its notes.
+    with command.make_context(program_name, argv) as context:
+        from weaklink.harness.cli.terminal import print_plan_warnings
+
+        with print_plan_warnings():
+            result = command.invoke(context)
+    sys.stdout.flush()
+    if context.invoked_subcommand in CHECKING_COMMANDS:
+        _note_uncompiled_kernels()
+    return result if isinstance(result, int) else 0
 
 
 def _describe_unknown_option(error: click.NoSuchOption) -> str:

@@ -73,9 +73,8 @@ def format_exit_counts(exit_codes: Sequence[int]) -> str:
     >>> format_exit_counts([EXIT_OK, EXIT_ERROR, EXIT_OK, EXIT_ERROR])
     '2 passed, 2 errors'
     """
-    parts = [
-        pluralize(n, label) if exit_code == EXIT_ERROR else f"{n} {label}"
-        for exit_code, label in EXIT_DESCRIPTIONS.items()
-        if (n := exit_codes.count(exit_code))
-    ]
+    parts = []
+    for exit_code, label in EXIT_DESCRIPTIONS.items():
+        if count := exit_codes.count(exit_code):
+            parts.append(pluralize(count, label) if exit_code == EXIT_ERROR else f"{count} {label}")
     return ", ".join(parts) or "none"

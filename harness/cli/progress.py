@@ -131,7 +131,7 @@ class RunProgressBar:
         self._total = total
         self._progress = RunProgress()
         self._display = _make_rich_progress(auto_refresh=False)
-        self._task = self._display.add_task(label, total=total, said="starting ...")
+        self._task = self._display.add_task(label, total=total, status="starting ...")
 
     def __enter__(self) -> RunProgressBar:
         self._display.start()
@@ -147,7 +147,7 @@ class RunProgressBar:
         remaining = format_time_left(status.now, self._total)
         text = f"{self._progress.counts_text}  faults: {self._progress.faults_text}  {remaining}"
         done = min(status.now, self._total)
-        self._display.update(self._task, completed=done, said=text, refresh=True)
+        self._display.update(self._task, completed=done, status=text, refresh=True)
 
 
 def show_count_progress(
@@ -217,7 +217,7 @@ class CountProgressBar:
         if self._display is None:
             self._start(total)
         text = f"{done:,} of {total:,} {self._unit}"
-        self._display.update(self._task, completed=done, said=text)
+        self._display.update(self._task, completed=done, status=text)
 
     def pause(self) -> None:
         """Remove the bar until the next update, so that other output can be printed."""
@@ -230,7 +230,7 @@ class CountProgressBar:
         from rich.progress import TimeElapsedColumn
 
         self._display = _make_rich_progress(TimeElapsedColumn())
-        self._task = self._display.add_task(self._label, total=total, said="")
+        self._task = self._display.add_task(self._label, total=total, status="")
         self._display.tasks[0].start_time = self._start_time
         self._display.start()
 
@@ -243,7 +243,7 @@ def _make_rich_progress(*extra_columns: Any, **options: Any) -> Any:
     columns = (
         TextColumn("{task.description}", markup=False),
         BarColumn(bar_width=24),
-        TextColumn("{task.fields[said]}", markup=False),
+        TextColumn("{task.fields[status]}", markup=False),
         *extra_columns,
     )
     return Progress(*columns, console=Console(stderr=True), transient=True, **options)
@@ -261,4 +261,4 @@ def seconds_left(now: Nanos, total: Nanos) -> int:
     >>> seconds_left(2_500_000_000, 10_000_000_000)
     8
     """
-    return max(0, -(-(total - now) // SECOND))
+    return max(0, (total - now + SECOND - 1) // SECOND)

@@ -84,8 +84,8 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         settings = sanitize_line(", ".join(check.setting for check in evidence.disabled))
         parts = (
             heading,
-            "expected anomaly" * outcome.has_anomaly,
-            settings and f"disabled: {settings}",
+            "expected anomaly" if outcome.has_anomaly else "",
+            f"disabled: {settings}" if settings else "",
             str(outcome.directory or ""),
         )
         return "  ".join(filter(None, parts))
@@ -108,12 +108,13 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
 
 def _format_run_heading(outcome: RunResult, plan: Plan) -> str:
     details = [str(outcome.driver)]
-    details += [] if plan.hosts == "local" else [f"hosts {format_hosts(plan.hosts)}"]
-    details += [f"seed {outcome.seed}"]
-    details += [pluralize(outcome.ops, "operation")] if outcome.results else []
-    return format_status_line(
-        outcome.exit_code, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
-    )
+    if plan.hosts != "local":
+        details.append(f"hosts {format_hosts(plan.hosts)}")
+    details.append(f"seed {outcome.seed}")
+    if outcome.results:
+        details.append(pluralize(outcome.ops, "operation"))
+    details.append(f"{outcome.duration_s:.1f} s")
+    return format_status_line(outcome.exit_code, outcome.plan, details)
 
 
 def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
@@ -149,22 +150,29 @@ def format_checks(
     rows = {
         sanitize_line(name): _describe_check(name, check, results)
         for name, check in order_failures_first(results).items()
-        if name not in repeated
-        if name in CONSISTENCY_CHECKS
-        or "statement" in check.data
-        or not check.verdict == check.expected == Verdict.VALID
+        if name not in repeated and _is_worth_listing(name, check)
     }
     if evidence is not None:
         shown = [finding for check in results.values() for finding in check.findings]
         gaps = tuple(gap for gap in evidence.gaps if gap.to_finding() not in shown)
         evidence = replace(evidence, gaps=gaps)
         has_passed = bool(results) and not any(check.exit_code for check in results.values())
-        more = describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
+        evidence_rows = (
+            describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
+        )
         if evidence.faults and not has_passed:
-            more = {"faults": describe_faults(evidence.faults, brief=True), **more}
-        for label, lines in more.items():
+            evidence_rows = {
+                "faults": describe_faults(evidence.faults, brief=True),
+                **evidence_rows,
+            }
+        for label, lines in evidence_rows.items():
             rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)
+
+
+def _is_worth_listing(name: str, check: CheckOutcome) -> bool:
+    is_valid_as_expected = check.verdict == check.expected == Verdict.VALID
+    return name in CONSISTENCY_CHECKS or "statement" in check.data or not is_valid_as_expected
 
 
 def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:
@@ -278,9 +286,8 @@ def format_uncovered_assertions(*coverages: Mapping[str, AssertionCoverage]) -> 
         listed = "; ".join(
             f'"{sanitize_line(message)}"' for message in messages[:MAX_ASSERTIONS_SHOWN]
         )
-        suffix = f"; and {len(messages) - MAX_ASSERTIONS_SHOWN:,} more" * (
-            len(messages) > MAX_ASSERTIONS_SHOWN
-        )
+        omitted = len(messages) - MAX_ASSERTIONS_SHOWN
+        suffix = f"; and {omitted:,} more" if omitted > 0 else ""
         lines.append(
             f"{pluralize(len(messages), 'assertion')} {state} in any run: {listed}{suffix}"
         )

@@ -67,7 +67,7 @@ def answer_or_prompt(answer: str) -> str | Callable[[str, Sequence[str]], str]:
     """Return the value of `--entry`, or else, on a terminal, a function that asks for it."""
 
     def ask(question: str, choices: Sequence[str]) -> str:
-        lines = (f"  {number}. {it}" for number, it in enumerate(choices, 1))
+        lines = (f"  {number}. {choice}" for number, choice in enumerate(choices, 1))
         echo("\n".join([question, *lines]), err=True)
         number: int = click.prompt("Number", type=click.IntRange(1, len(choices)), err=True)
         echo(f"To skip this question, add --entry {choices[number - 1]}", err=True)
@@ -80,7 +80,7 @@ def echo_json(value: Any) -> None:
     """Print a value as one line of JSON, with unprintable characters escaped."""
     text = msgspec.json.encode(value).decode()
     if not text.isprintable():
-        text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+        text = "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)
     click.echo(text, file=_json_stream)
 
 

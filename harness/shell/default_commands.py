@@ -97,7 +97,8 @@ class DefaultCommandSet:
             return ShellRequest(f, _parse_rpc_body(args))
         syntax = next(usage.syntax for usage in self.usages if f in usage.names)
         parameters = [name.strip("[]") for name in syntax.split()[1:]]
-        if len(args) > len(parameters) or len(args) < syntax.count(" ") - syntax.count("["):
+        required_count = len(parameters) - syntax.count("[")
+        if not required_count <= len(args) <= len(parameters):
             raise UserError(
                 f"{f}: expected {syntax}"
                 + (" (quote arguments that contain spaces)" if args else ""),
@@ -217,7 +218,9 @@ def _parse_argument(f: str, parameter: str, text: str) -> Any:
         )
     if parameter == "NODE":
         return text
-    return int(text) if is_number else None if text == "null" else text
+    if is_number:
+        return int(text)
+    return None if text == "null" else text
 
 
 def _parse_micro_ops(args: Sequence[str]) -> list[list[Any]]:
@@ -240,7 +243,8 @@ def _parse_micro_ops(args: Sequence[str]) -> list[list[Any]]:
                 f"txn: expected {f} KEY{'' if f == 'read' else ' VALUE'}, got {part!r}",
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
-        key, value = [_parse_argument("txn", "", arg) for arg in (*rest, "null")[:2]]
+        key = _parse_argument("txn", "KEY", rest[0])
+        value = None if f == "read" else _parse_argument("txn", "VALUE", rest[1])
         micro_ops.append([MICRO_OPS[f], key, value])
     return micro_ops
 
@@ -295,12 +299,11 @@ def _format_failure(invocation: Op, completion: Op) -> str:
         )
         return f"failed: {invocation.key} {actual}"
     message = ERROR_MESSAGES.get(code, f"rejected: {code}")
-    suffix = f" ({'; '.join(map(str, details))})" if any(details) else ""
-    return (
-        message
-        + ("; the operation may or may not have taken effect" if completion.type == INFO else "")
-        + suffix
-    )
+    if completion.type == INFO:
+        message += "; the operation may or may not have taken effect"
+    if any(details):
+        message += f" ({'; '.join(map(str, details))})"
+    return message
 
 
 def _format_done(completion: Op) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import permutations, product
 
 from weaklink.harness.contracts.nemesis import (
     Action,
@@ -39,13 +40,12 @@ def build_node_actions(
     Without targets, `start` applies to all nodes that are down, and `resume` to all paused nodes.
     """
     all_nodes = (*view.nodes, *view.managers)
-    nodes: Sequence[NodeId] = [node for target in command.targets for node in resolve(target)]
-    if not command.targets:
-        nodes = [n for n in all_nodes if n not in view.up or n in view.paused]
-        if command.verb == "start":
-            nodes = [n for n in nodes if n not in view.up]
-        else:
-            nodes = [n for n in nodes if n in view.paused]
+    if command.targets:
+        nodes = [node for target in command.targets for node in resolve(target)]
+    elif command.verb == "start":
+        nodes = [node for node in all_nodes if node not in view.up]
+    else:
+        nodes = [node for node in all_nodes if node in view.paused]
     return [(node, ACTION_BY_VERB[command.verb](node)) for node in dict.fromkeys(nodes)]
 
 
@@ -71,26 +71,23 @@ def resolve_partition(
     A single group is isolated from all other nodes. With several groups, nodes that are in none of
     them keep their links.
     """
-    sides = [tuple(dict.fromkeys(n for name in group for n in resolve(name))) for group in groups]
+    sides = [
+        tuple(dict.fromkeys(node for name in group for node in resolve(name))) for group in groups
+    ]
     if len(sides) == 1:
-        sides.append(tuple(n for n in (*view.nodes, *view.managers) if n not in sides[0]))
+        sides.append(tuple(node for node in (*view.nodes, *view.managers) if node not in sides[0]))
     assigned: set[NodeId] = set()
     for i, group in enumerate(sides):  # In "leader|n1 n2 n3", a node joins its first group.
-        sides[i] = tuple(n for n in group if n not in assigned)
+        sides[i] = tuple(node for node in group if node not in assigned)
         assigned |= set(group)
     return [group for group in sides if group]
 
 
 def build_partition_action(groups: Sequence[Sequence[NodeId]]) -> DropLinks:
     """Return an action that cuts all links between the groups. Clients are not affected."""
-    links: list[DirectedLink] = [
-        (a, b)
-        for i, left in enumerate(groups)
-        for j, right in enumerate(groups)
-        if i != j
-        for a in left
-        for b in right
-    ]
+    links: list[DirectedLink] = []
+    for sources, targets in permutations(groups, 2):
+        links += product(sources, targets)
     return DropLinks(PARTITION_TAG, tuple(links))
 
 

@@ -131,9 +131,16 @@ def parse_command(
         ) from None
     if not argv:
         return None
-    verb, *args = argv
-    if any(verb in usage.names for usage in command_set.usages):
+    if any(argv[0] in usage.names for usage in command_set.usages):
         return RequestCommand(command_set.parse(argv))
+    return _parse_builtin(argv, command_set, nodes, targets)
+
+
+def _parse_builtin(
+    argv: Sequence[str], command_set: CommandSet, nodes: Sequence[NodeId], targets: Sequence[str]
+) -> ShellCommand:
+    """Parse one of the commands that the shell has for every system."""
+    verb, *args = argv
     builtin = next((usage for usage in BUILTIN_USAGES if verb in usage.names), None)
     if builtin is None:
         raise UserError(
@@ -152,7 +159,7 @@ def parse_command(
             verb, tuple(_validate_target(name, verb, nodes, targets) for name in args)
         )
     if verb == "partition":
-        return _parse_partition(line.split(None, 1)[1:], nodes, targets)
+        return _parse_partition(args, nodes, targets)
     if verb == "wait":
         return WaitCommand(_parse_seconds(args))
     if verb == "help":
@@ -210,7 +217,7 @@ def _parse_partition(
 
     `targets` are the symbolic names, such as "leader", that are accepted in addition to `nodes`.
     """
-    text = " ".join(shlex.split(args[0])) if args else ""  # The argument may be quoted.
+    text = " ".join(args)
     raw_groups = [group.replace(",", " ").split() for group in text.split("|")]
     if not all(raw_groups):
         raise UserError(

@@ -148,10 +148,12 @@ class ShellSessionLog:
         if not self.entries:
             return "no commands yet"
         rows = [("time", "node", "command", "response", "at")]
-        for e in sorted(self.entries, key=lambda entry: entry.time):
-            command = truncate_end(e.command, MAX_CELL_WIDTH) or "*"
-            response = truncate_end(e.response, MAX_CELL_WIDTH)
-            rows.append((f"{e.time / SECOND:.1f} s", e.node, command, response, e.position))
+        for entry in sorted(self.entries, key=lambda entry: entry.time):
+            command = truncate_end(entry.command, MAX_CELL_WIDTH) or "*"
+            response = truncate_end(entry.response, MAX_CELL_WIDTH)
+            rows.append(
+                (f"{entry.time / SECOND:.1f} s", entry.node, command, response, entry.position)
+            )
         return format_table(rows)
 
 
@@ -160,10 +162,17 @@ def format_table(rows: Sequence[tuple[str, ...]]) -> str:
 
     Columns whose other cells are all empty or "?" are omitted.
     """
-    nonempty = [i for i in range(len(rows[0])) if any(row[i] not in ("", "?") for row in rows[1:])]
-    rows = [tuple(row[i] for i in nonempty) for row in rows]
-    widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
-    lines = ["  ".join(f"{text:<{w}}" for text, w in zip(row, widths, strict=True)) for row in rows]
+    nonempty = [
+        column
+        for column in range(len(rows[0]))
+        if any(row[column] not in ("", "?") for row in rows[1:])
+    ]
+    rows = [tuple(row[column] for column in nonempty) for row in rows]
+    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
+    lines = [
+        "  ".join(f"{text:<{width}}" for text, width in zip(row, widths, strict=True))
+        for row in rows
+    ]
     return "\n".join(line.rstrip() for line in lines)
 
 
@@ -241,13 +250,10 @@ def format_node_table(
             str(client.session) for client in clients if client.node == node and client.session
         )
         role, epoch = _format_role(node, view)
-        position = (
-            command_set.format_position(applied[node])
-            if node in applied
-            else "?"
-            if node in view.nodes
-            else ""
-        )
+        if node in applied:
+            position = command_set.format_position(applied[node])
+        else:
+            position = "?" if node in view.nodes else ""
         rows.append((node, _node_status(node, view), role, epoch, position, sessions))
     return format_table(rows) + (f"\npartition: {partition}" if partition else "")
 

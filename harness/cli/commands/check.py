@@ -134,15 +134,8 @@ def parse_check_options(
     if not is_custom_model(model):  # User code runs only within the limits.
         find_model(model, checker_options)
     column_mapping = ColumnMapping(columns) if columns else None
-    if model == ZOOKEEPER_MODEL and partition_by:
-        raise UserError("--partition-by: zookeeper checks all znodes as one object")
-    base_name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
-    if base_name in TRANSACTION_MODELS and partition_by:
-        raise UserError(
-            f"--partition-by: {base_name} checks all keys together, because transactions span keys"
-        )
-    if partition_by not in ("", "key", "none"):
-        raise UserError(f"--partition-by: expected key or none, got {partition_by!r}")
+
+    _check_partition_option(model, partition_by)
     workload = build_workload_checker(model)
     if (model == STALENESS_MODEL or workload) and partition_by == "none":
         raise UserError(f"--partition-by: {model} always checks each key separately")
@@ -152,6 +145,7 @@ def parse_check_options(
         raise UserError(f"--failed-cas-means-mismatch: cannot be used with --model {model}")
     if show_linearization and (workload or model in (ZOOKEEPER_MODEL, STALENESS_MODEL)):
         raise UserError(f"--show-linearization: --model {model} does not check linearizability")
+
     if max_staleness_versions is not None and max_staleness_versions < 0:
         raise UserError(
             "--max-staleness-versions: expected an integer of at least 0, "
@@ -159,6 +153,7 @@ def parse_check_options(
         )
     if jobs is not None and jobs < 1:
         raise UserError(f"--jobs: expected an integer of at least 1, got {jobs}")
+
     staleness_ns = (
         parse_duration_option("--max-staleness", max_staleness) if max_staleness else None
     )
@@ -177,6 +172,19 @@ def parse_check_options(
         show_linearization=show_linearization,
         accept_gaps=accept_gaps,
     )
+
+
+def _check_partition_option(model: str, partition_by: str) -> None:
+    """Reject a `--partition-by` that is unknown, or whose model cannot be checked key by key."""
+    if model == ZOOKEEPER_MODEL and partition_by:
+        raise UserError("--partition-by: zookeeper checks all znodes as one object")
+    base_name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
+    if base_name in TRANSACTION_MODELS and partition_by:
+        raise UserError(
+            f"--partition-by: {base_name} checks all keys together, because transactions span keys"
+        )
+    if partition_by not in ("", "key", "none"):
+        raise UserError(f"--partition-by: expected key or none, got {partition_by!r}")
 
 
 def parse_gap_codes(texts: Sequence[str]) -> tuple[GapCode, ...]:
@@ -331,6 +339,7 @@ def _check_file(
         check = HistoryCheck(file, options)
     except UnreadableInputError as error:
         return _print_unreadable(error, as_json)
+
     with show_count_progress(file, "keys decided") as progress:
         check.reach_verdict(progress.update)
         progress.pause()
@@ -340,19 +349,22 @@ def _check_file(
             _print_status(check.report)
         on_verdict(_CheckProgress(exit_code, to_builtins(check.report, enc_hook=str)))
         check.explain()
+
     if as_json:
         anomalies = check.render_operations(partial(_serialize_anomalies, check)) or ()
         echo_json(replace(check.report, anomalies=anomalies))
     elif not is_hidden:
         operations = check.render_operations(partial(_format_operations, check)) or []
         print_indented([*_format_report(check.report, check.checker_name), *operations])
+
     if plot_dir is not None and check.result.anomalies:
         directory = check.choose_plot_directory(plot_dir)
         on_verdict(_CheckProgress(exit_code, plot_dir=directory))
         try:
             plots, notes = check.plot(plot_dir)
         except LimitExceeded as error:
-            plots, notes = [], [_format_unfinished_plots(directory, error.finding)]
+            plots = []
+            notes = [_format_unfinished_plots(directory, error.finding)]
         lines = [f"{'Report' if path.suffix == '.html' else 'Plot'}: {path}" for path in plots]
         for line in [*lines, *notes]:
             echo(f"  {line}", err=as_json)
@@ -433,7 +445,9 @@ def _print_etcd_report(report: HistoryReport, result: CheckResult, as_json: bool
         suffix = f" (the first of {violation['count']:,})" if violation["count"] > 1 else ""
         lines.append(f"{violation['message']}{suffix}")
         lines += [f"  {location}" for location in format_locations(violation)]
-    counts = [pluralize(data[f"{noun}s"], noun) for noun in ("revision", "event") if data]
+    counts = []
+    if data:
+        counts = [pluralize(data["revisions"], "revision"), pluralize(data["events"], "event")]
     _print_status(report, counts)
     print_indented(lines)
     return report.exit_code
@@ -535,4 +549,6 @@ def _format_verdict_counts(exit_codes: Sequence[int]) -> str:
     """Summarize how many histories passed, failed, had no verdict or were unreadable."""
     unreadable = exit_codes.count(EXIT_USAGE)
     counts = [format_exit_counts(exit_codes)] if unreadable < len(exit_codes) else []
-    return ", ".join([*counts, f"{unreadable} unreadable"] if unreadable else counts)
+    if unreadable:
+        counts.append(f"{unreadable} unreadable")
+    return ", ".join(counts)

@@ -49,7 +49,9 @@ def report_host_capabilities(
                 {"host": host, "features": features, "probes": probes, "leftovers": leftovers}
             )
             continue
-        echo("\n" * bool(index) + host_capabilities.format_feature_table(host, probes, features))
+        if index > 0:
+            echo("")
+        echo(host_capabilities.format_feature_table(host, probes, features))
         if leftovers:
             lines = [*map(str, leftovers), "To remove them, run `weaklink doctor --clean`."]
             echo(format_block("\nKilled runs have left these on the container engine:", lines))

@@ -119,10 +119,12 @@ def _format_failure_groups(
     paragraphs = []
     for group in triage.groups:
         failed_runs = failures.get(group.signature)
-        states = [mark.state for mark in group.statuses[-2:]]
-        state_changed = not group.statuses[-1].runs and group.state not in (states[0], NOT_RUN)
+        latest = group.statuses[-1]
+        previous = group.statuses[-2] if len(group.statuses) > 1 else latest
+        state_changed = not latest.runs and group.state not in (previous.state, NOT_RUN)
         if not (failed_runs or state_changed or group.signature in retried):
             continue
+
         fields = {"History": group.explanation, "Issue": group.link}
         is_printed = failed_runs is not None and group.reproduce == failed_runs.runs[0].reproduce
         if failed_runs and failed_runs.shrink_result:
@@ -203,15 +205,12 @@ def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int
     shown = [f'"{state}"' for state in unfaulted[:MAX_ITEMS_SHOWN]]
     if len(unfaulted) > MAX_ITEMS_SHOWN:
         shown.append(f"{len(unfaulted) - MAX_ITEMS_SHOWN:,} more")
-    return [
+
+    lines = [
         f"coverage: {len(coverage):,} states, {late_count:,} of them first reached in the last "
-        "10% of runs (a state is the roles of all nodes and the active fault, if any)",
-        *(
-            [
-                f"{pluralize(len(unfaulted), 'cluster state')} never tested under a fault: "
-                + join_with_conjunction(shown, "and")
-            ]
-            if unfaulted
-            else []
-        ),
+        "10% of runs (a state is the roles of all nodes and the active fault, if any)"
     ]
+    if unfaulted:
+        subject = pluralize(len(unfaulted), "cluster state")
+        lines.append(f"{subject} never tested under a fault: {join_with_conjunction(shown, 'and')}")
+    return lines

@@ -81,6 +81,7 @@ def run_plans(
             )
     finally:
         write_reports(outcomes, overrides.results_dir, junit_path)
+
     if not as_json and len(outcomes) > 1:
         coverage_lines = summary.format_uncovered_assertions(
             *(outcome.assertion_coverage for outcome in outcomes)
@@ -162,20 +163,19 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
     If `more_follows`, a blank line separates the summary from the next output.
     """
     if as_json:
-        error = {"error": asdict(outcome.error)} if outcome.error else {}
-        replay = {"replay": outcome.replay} if outcome.replay else {}
-        echo_json(
-            serialize_run(
-                plan,
-                outcome.driver,
-                outcome.directory,
-                outcome.results,
-                outcome.evidence,
-                outcome.exit_code,
-            )
-            | error
-            | replay
+        document = serialize_run(
+            plan,
+            outcome.driver,
+            outcome.directory,
+            outcome.results,
+            outcome.evidence,
+            outcome.exit_code,
         )
+        if outcome.error:
+            document["error"] = asdict(outcome.error)
+        if outcome.replay:
+            document["replay"] = outcome.replay
+        echo_json(document)
     else:
         summary.print_run_summary(outcome, plan, more_follows=more_follows)
 

@@ -75,7 +75,8 @@ def format_advice(steps: Sequence[SmokeStep]) -> Iterator[str]:
         yield "Other requests worked. Correct these parts of the plan, or remove them:"
     for cause, *dependents in groups:
         yield f"  {cause.kind} `{cause.name}`"
-        yield from (f"    if you remove it, also remove {it.kind} `{it.name}`" for it in dependents)
+        for step in dependents:
+            yield f"    if you remove it, also remove {step.kind} `{step.name}`"
 
 
 def _format_step(step: SmokeStep) -> Iterator[str]:

@@ -15,6 +15,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.finding_text import format_bug, group_by_request
 from weaklink.harness.runner.applications.compose_plan import TRIAL_NOTICE, is_compose_file
 from weaklink.harness.runner.reproduction.repro_command import format_accept_command
@@ -84,7 +85,7 @@ def _run_and_print(
         echo(TRIAL_NOTICE)
     search = sweep_search(name, options, sweep)
     result: SweepResult = run_search(search, print_event)
-    if not sweep.list_only and any(it.accepted_reason is None for it in result.findings):
+    if not sweep.list_only and any(finding.accepted_reason is None for finding in result.findings):
         command = format_accept_command(name, result.results_dir)
         echo(f"Accept: {command} [--request TEXT] [--outcome NAME]")
     return EXIT_OK if sweep.list_only and result.cases else result.exit_code
@@ -102,30 +103,42 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
             LOGGER.info("%s: %s", case.status, case.description)
         case SweepProgress():
             echo_progress(_format_progress(event), err=True)
-        case FindingsConfirmed(findings):
-            for section in group_by_request(findings, ()):
-                for bug in section.new:
-                    title = f"{FINDING_PREFIX} {section.label}" if section.label else "found"
-                    echo_progress(f"{title}: " + "\n".join(format_bug(bug)), err=True)
-        case FailureFound(plan, run) if not (
-            plan.nemesis or (plan.session and plan.session.request)
-        ):
+        case FindingsConfirmed():
+            _announce_findings(event)
+        case FailureFound(plan, run) if _is_baseline_run(plan):
             summary.print_run_summary(run, plan, more_follows=True)
         case SearchFinished(result) if list_only and result.cases:
-            for case in result.cases:
-                echo(f"{case.fault.effect:<20}{case.description}")
-            for request in result.requests:
-                effects = ", ".join(request.normal) or "no observed effects"
-                echo_progress(f"{request.title} normally: {effects}", err=True)
-            for note in result.notes:
-                echo_progress(f"note: {note}", err=True)
-            for gap in result.untested:
-                echo_progress(f"not tested: {gap.message}", err=True)
-            for gap in result.gaps:
-                if gap.code not in (GapCode.CASES_NOT_RUN, GapCode.NO_FAULT_INJECTED):
-                    echo(f"possible gap: {gap.message} [{gap.code}]\n  {gap.remedy}", err=True)
+            _print_case_list(result)
         case SearchFinished(result):
             _print_result(result)
+
+
+def _is_baseline_run(plan: Plan) -> bool:
+    """Return whether a run has no fault, and examines no single request."""
+    return not plan.nemesis and not (plan.session and plan.session.request)
+
+
+def _announce_findings(event: FindingsConfirmed) -> None:
+    for section in group_by_request(event.findings, ()):
+        for bug in section.new:
+            title = f"{FINDING_PREFIX} {section.label}" if section.label else "found"
+            echo_progress(f"{title}: " + "\n".join(format_bug(bug)), err=True)
+
+
+def _print_case_list(result: SweepResult) -> None:
+    """Print the cases for `--list`, and everything else on standard error."""
+    for case in result.cases:
+        echo(f"{case.fault.effect:<20}{case.description}")
+    for request in result.requests:
+        effects = ", ".join(request.normal) or "no observed effects"
+        echo_progress(f"{request.title} normally: {effects}", err=True)
+    for note in result.notes:
+        echo_progress(f"note: {note}", err=True)
+    for gap in result.untested:
+        echo_progress(f"not tested: {gap.message}", err=True)
+    for gap in result.gaps:
+        if gap.code not in (GapCode.CASES_NOT_RUN, GapCode.NO_FAULT_INJECTED):
+            echo(f"possible gap: {gap.message} [{gap.code}]\n  {gap.remedy}", err=True)
 
 
 def _format_progress(progress: SweepProgress) -> str:
