@@ -53,7 +53,9 @@ def register_captured_secret(value: object) -> None:
 
 def register_named_secrets(fields: object) -> None:
     """Register each value in nested mappings whose key names a credential, such as `token`."""
-    for name, value in fields.items() if isinstance(fields, Mapping) else ():
+    if not isinstance(fields, Mapping):
+        return
+    for name, value in fields.items():
         if isinstance(value, Mapping):
             register_named_secrets(value)
         elif is_secret_field(str(name)):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import deque
 
 SEARCHED_BYTES = 1 << 20
 _MAX_HEADLINE = 2_000
@@ -59,8 +58,9 @@ def find_fatal_error(log: str) -> str:
     """
     log = "\n".join(log[-SEARCHED_BYTES:].splitlines()) + "\n"
     for first_line, remainder in _REPORTS:
-        for match in deque(re.finditer(f"^{first_line}\n", log, re.MULTILINE), maxlen=1):
-            if re.compile(remainder).fullmatch(log, match.end()):
-                ((kind, text),) = match.groupdict().items()
-                return (f"panic: {text}" if kind == "rust" else text)[:_MAX_HEADLINE]
+        matches = list(re.finditer(f"^{first_line}\n", log, re.MULTILINE))
+        if matches and re.compile(remainder).fullmatch(log, matches[-1].end()):
+            ((kind, text),) = matches[-1].groupdict().items()  # Each pattern has one named group.
+            headline = f"panic: {text}" if kind == "rust" else text
+            return headline[:_MAX_HEADLINE]
     return ""

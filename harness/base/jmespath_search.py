@@ -94,11 +94,11 @@ def search(path: str, document: Any) -> Any:
         message = f"{error}; convert a string to a number with to_number(...)"
         raise ValueError(message) from error
     if not result:
-        for node in map(id, _required_nodes(tree)):
-            if node in interpreter.missed and node not in interpreter.found:
-                key, others = interpreter.searched.get(node, ("", {}))
+        for node_id in map(id, _required_nodes(tree)):
+            if node_id in interpreter.missed and node_id not in interpreter.found:
+                key, others = interpreter.searched.get(node_id, ("", {}))
                 hint = f": {suggest_spelling(key, set(others))}" if others else ""
-                raise LookupError(interpreter.missed[node] + hint)
+                raise LookupError(interpreter.missed[node_id] + hint)
     return result
 
 
@@ -110,9 +110,10 @@ def find_syntax_error(path: str) -> str | None:
         return f"invalid JMESPath expression {path!r}: {str(error).splitlines()[0].rstrip(':')}"
     known: dict[str, Any] = _Functions.FUNCTION_TABLE
     for node in _walk(tree):
-        for child in node["children"] if node["type"] == "comparator" else ():
-            if child["type"] == "field" and child["value"] in ("true", "false", "null"):
-                return f"JMESPath reads {child['value']} as a key; write `{child['value']}`"
+        if node["type"] == "comparator":
+            for child in node["children"]:
+                if child["type"] == "field" and child["value"] in ("true", "false", "null"):
+                    return f"JMESPath reads {child['value']} as a key; write `{child['value']}`"
         if node["type"] != "function_expression":
             continue
         if (name := node["value"]) not in known:
@@ -144,15 +145,17 @@ def _required_nodes(node: Node, *, is_condition: bool = False) -> Iterator[Node]
     whether `node` is inside such a test.
     """
     kind = node["type"]
-    children = [it for it in node["children"] if isinstance(it, dict)]
+    children = [child for child in node["children"] if isinstance(child, dict)]
     if is_condition and kind in ("field", "subexpression"):
         return
-    if kind == "comparator" and any(it.get("value", "") is None for it in children):
+    if kind == "comparator" and any(child.get("value", "") is None for child in children):
         return
     is_logical = kind in ("or_expression", "and_expression", "not_expression")
     if (kind == "or_expression" and not is_condition) or node.get("value") == "not_null":
         children = children[-1:]
     for index, child in enumerate(children):
-        is_test = (kind == "filter_projection" and index == 2) or (is_logical and is_condition)
+        # The children of a filter are its input, its projection and its condition.
+        is_filter_condition = kind == "filter_projection" and index == 2
+        is_test = is_filter_condition or (is_logical and is_condition)
         yield from _required_nodes(child, is_condition=is_test or kind == "not_expression")
     yield node

@@ -28,7 +28,8 @@ class PathNotFoundError(LookupError):
 
     def __init__(self, path: str, document: Any, reason: str = "") -> None:
         sample = truncate_middle(json.dumps(document, ensure_ascii=False, default=str), 200)
-        super().__init__(f"{path!r} selects nothing from {sample}{reason and f': {reason}'}")
+        suffix = f": {reason}" if reason else ""
+        super().__init__(f"{path!r} selects nothing from {sample}{suffix}")
         self.path = path
         self.document = document
         self.reason = reason

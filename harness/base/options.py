@@ -83,7 +83,9 @@ class OptionErrors(UserError, ValueError):
 
     def with_path_prefix(self, *prefix: str | int) -> OptionErrors:
         """Return the same errors with `prefix` prepended to each path."""
-        return OptionErrors(OptionError((*prefix, *e.path), e.message, e.code) for e in self.errors)
+        return OptionErrors(
+            OptionError((*prefix, *error.path), error.message, error.code) for error in self.errors
+        )
 
 
 class OptionError(OptionErrors):
@@ -428,8 +430,10 @@ class OptionShape:
 
         The advice is given only if the word would be valid for this option as a string.
         """
+        if not isinstance(data, bool):
+            return ""
         valid = []
-        for word in _YAML_BOOLEANS[data] if isinstance(data, bool) else ():
+        for word in _YAML_BOOLEANS[data]:
             with suppress(OptionErrors):
                 self.convert(word)
                 valid.append(f'"{word}"')
@@ -656,10 +660,11 @@ class MappingShape(OptionShape):
 
     def _convert(self, data: Any) -> Any:
         """Convert each key and value of a YAML mapping, and return them as a dict."""
-        parts = _convert_all(
-            part for k, v in data.items() for part in ((k, self.key, k), (k, self.value, v))
-        )
-        return dict(zip(parts[::2], parts[1::2], strict=True))
+        parts = []
+        for key, value in data.items():
+            parts += [(key, self.key, key), (key, self.value, value)]
+        converted = _convert_all(parts)  # Keys and values alternate.
+        return dict(zip(converted[::2], converted[1::2], strict=True))
 
     def dump(self, value: Any) -> Any:
         """Convert each key and value of a mapping back to plain YAML data."""
@@ -683,6 +688,12 @@ class OptionField(NamedTuple):
         return isinstance(self.shape, MappingShape) and self.default == {}
 
 
+class _CompiledFields(NamedTuple):
+    by_key: dict[str, OptionField]  # The ordinary fields, by their key in a plan.
+    extra_keys: OptionField | None  # The field that collects undeclared keys.
+    key_order_name: str  # The field that records the order of the keys, or "".
+
+
 class StructShape(OptionShape):
     """A struct. Its fields are compiled on first use, so a struct may refer to itself."""
 
@@ -694,12 +705,12 @@ class StructShape(OptionShape):
     @property
     def fields(self) -> Mapping[str, OptionField]:
         """The struct's fields, indexed by the key that sets them in a plan file."""
-        return _compile_fields(self.cls)[0]
+        return _compile_fields(self.cls).by_key
 
     @property
     def extra_keys_field(self) -> OptionField | None:
         """The field that collects all keys which the struct does not declare, if it has one."""
-        return _compile_fields(self.cls)[1]
+        return _compile_fields(self.cls).extra_keys
 
     def accepts(self, data: object) -> bool:
         """Return whether `data` is a mapping, or already an instance of the struct class."""
@@ -760,7 +771,8 @@ class StructShape(OptionShape):
                     else "no keys are allowed here"
                 )
                 errors.append(OptionError((key,), f"unknown key: {hint}", OptionCode.UNKNOWN_KEY))
-        if name := _compile_fields(self.cls)[2]:
+
+        if name := _compile_fields(self.cls).key_order_name:
             values[name] = tuple(data)
         if extra is not None:
             try:
@@ -842,7 +854,7 @@ class UnionShape(OptionShape):
                 errors[member] = error
         failures = [(member, errors[member]) for member in candidates]
         if len(failures) == 1:
-            raise failures[0][1]
+            raise errors[candidates[0]]
         structs = [(shape, error) for shape, error in failures if isinstance(shape, StructShape)]
         if structs:
             raise self._closest_struct_errors(structs, data)
@@ -862,22 +874,25 @@ class UnionShape(OptionShape):
         """
         # A wrong tag rules out a member only if the tag is right for another member.
         has_tag = any(True in shape.match_tags(data) for shape, _ in failures)
-        _, error = max(
-            failures,
-            key=lambda option: (
-                has_tag and all(option[0].match_tags(data)),
-                option[0].similarity(data),
-            ),
-        )
+
+        def resemblance(failure: tuple[StructShape, OptionErrors]) -> tuple[bool, tuple[int, ...]]:
+            shape, _ = failure
+            return has_tag and all(shape.match_tags(data)), shape.similarity(data)
+
+        _, error = max(failures, key=resemblance)
+
         required = [
-            [k for k, option in struct.fields.items() if option.is_required]
-            for struct, _ in failures
+            [key for key, option in shape.fields.items() if option.is_required]
+            for shape, _ in failures
         ]
         known_keys = {key for shape, _ in failures for key in shape.fields}
-        selecting_keys = {key for keys in required for key in keys} if all(required) else known_keys
-        is_selected = not selecting_keys.isdisjoint(data) or not (data or all(required))
+        if all(required):  # Every member has required keys, so only those select a member.
+            is_selected = any(key in data for keys in required for key in keys)
+        else:
+            is_selected = not data or not known_keys.isdisjoint(data)
         if len(failures) == 1 or is_selected:
             return error
+
         # No key selects a member, so the errors of any single member would mislead.
         unknown = [
             OptionError(
@@ -979,13 +994,8 @@ def _struct_shape(cls: type[Struct]) -> StructShape:
 
 
 @cache
-def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionField | None, str]:
-    """Build a validator for each field of the option struct `cls`.
-
-    Returns:
-        The ordinary fields by their key in a plan; the field that collects undeclared keys, or
-            None; and the name of the field that records the order of the keys, or "".
-    """
+def _compile_fields(cls: type[Struct]) -> _CompiledFields:
+    """Build a validator for each field of the option struct `cls`."""
     hints = get_type_hints(cls, include_extras=True)
     names = cls.__struct_fields__
     defaults = cls.__struct_defaults__
@@ -1003,4 +1013,4 @@ def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionFi
             key_order = name
         else:
             fields[key] = option
-    return fields, extra, key_order
+    return _CompiledFields(fields, extra, key_order)

@@ -171,6 +171,7 @@ class PlanRenamer:
             for rule in self._rules
             if not isinstance(rule, RenamedKey) or rule.path.rpartition(".")[2] in keys
         ]
+
         for scope in RenameScope:
             rules = [rule for rule in relevant if rule.scope is scope]
             system = _component_name(self._root.child("system"), RenameScope.SYSTEM)
@@ -181,12 +182,8 @@ class PlanRenamer:
                 if isinstance(rule, RenamedComponent):
                     self._rename_component(rule)
             for component in list(self._components(scope, system)):
-                is_plugin = is_import_path(component.name) and scope in (
-                    RenameScope.SYSTEM,
-                    RenameScope.WORKLOAD,
-                )
                 for rule in rules:
-                    if component.name in rule.only if rule.only else not is_plugin:
+                    if _applies_to(rule, component.name):
                         self._apply_rule(rule, component)
 
     def _components(self, scope: RenameScope, system: str) -> Iterator[_RenameTarget]:
@@ -216,11 +213,13 @@ class PlanRenamer:
                 yield from _service_components(
                     node, setting_prefix(str(key)), node.child("command") is not None
                 )
-            for to in filter(None, (fault.child("to") for fault in self._nodes(RenameScope.FAULT))):
-                yield from (
-                    _service_components(to, None, True) if services else [_RenameTarget(system, to)]
-                )
-                yield from _service_components(to, None, False) if services else ()
+            for fault in self._nodes(RenameScope.FAULT):
+                upgrade = fault.child("to")
+                if upgrade and services:  # It may change a program or a database.
+                    yield from _service_components(upgrade, None, is_program=True)
+                    yield from _service_components(upgrade, None, is_program=False)
+                elif upgrade:
+                    yield _RenameTarget(system, upgrade)
         else:
             yield from (
                 _RenameTarget(_component_name(node, scope), node) for node in self._nodes(scope)
@@ -262,6 +261,7 @@ class PlanRenamer:
                 del parent.value[key]
                 subject = "this option" if rule.value is None else f"`{rule.value}`"
                 self._fail(node, f"{subject} was removed; {rule.hint}", OptionCode.REMOVED_OPTION)
+
         settings = self._root.child("overrides")
         prefix = component.setting_prefix
         if isinstance(rule, RenamedKey) and rule.is_setting and settings and prefix is not None:
@@ -343,6 +343,14 @@ class PlanRenamer:
         )
 
 
+def _applies_to(rule: RenameRule, component_name: str) -> bool:
+    if rule.only:
+        return component_name in rule.only
+    # The options of a user-defined system or workload can have any name.
+    is_system_or_workload = rule.scope in (RenameScope.SYSTEM, RenameScope.WORKLOAD)
+    return not (is_system_or_workload and is_import_path(component_name))
+
+
 def _is_shadowed(rule: RenamedKey, component: _RenameTarget) -> bool:
     """Return whether a deprecated option name is also a setting of the user's program.
 
@@ -373,6 +381,7 @@ def _component_name(node: PlanNode | None, scope: RenameScope) -> str:
 def _service_components(
     service: PlanNode, prefix: str | None, is_program: bool
 ) -> Iterator[_RenameTarget]:
+    """Yield a service as a program, or else each of its entries as a possible database."""
     if is_program:
         yield _RenameTarget(PROGRAM, service, prefix)
     else:

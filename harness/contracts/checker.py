@@ -283,11 +283,12 @@ def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> li
     Each excerpt is shown as a summary sentence followed by its log lines. `cause` is an explanation
     that the caller has already shown. A summary that equals `cause` is not repeated.
     """
-    return [
-        line
-        for excerpt in excerpts
-        for line in (*[f"also: {excerpt.sentence}"] * (excerpt.sentence != cause), *excerpt.lines)
-    ]
+    lines = []
+    for excerpt in excerpts:
+        if excerpt.sentence != cause:
+            lines.append(f"also: {excerpt.sentence}")
+        lines += excerpt.lines
+    return lines
 
 
 class Detail(StrEnum):

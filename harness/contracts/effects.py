@@ -26,8 +26,8 @@ def split_words(text: str) -> list[str]:
     ['Order', 'a-7', 'of', 'ann@example.com', '25.00']
     """
     return [
-        it if len(it) <= _MAX_WORD_LENGTH else f"x{sha256(it.encode()).hexdigest()[:10]}0"
-        for it in _WORD.findall(text)
+        word if len(word) <= _MAX_WORD_LENGTH else f"x{sha256(word.encode()).hexdigest()[:10]}0"
+        for word in _WORD.findall(text)
     ]
 
 
@@ -169,7 +169,8 @@ def describe_count(key: TableKey, count: int) -> str:
         ChangeKind.DELETE: "from",
         ChangeKind.CALL: f"to {key.store}",
     }[key.kind]
-    return f"{count} {key.kind}{'s' * (count != 1)} {place} {key.table}"
+    noun = key.kind if count == 1 else f"{key.kind}s"
+    return f"{count} {noun} {place} {key.table}"
 
 
 class EffectOutcome(StrEnum):

@@ -35,7 +35,9 @@ QUORUM_SAFE = "quorum-safe"
 TRIGGER_NODE = "trigger-node"  # the node at which a fault's trigger fired
 COUNT_TARGETS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "primaries", "all")
 
-REMOVE_NODE, ADD_NODE = "remove-node", "add-node"  # Admin operations, which take a node's name.
+# Admin operations, which take a node's name.
+REMOVE_NODE = "remove-node"
+ADD_NODE = "add-node"
 REPLACE_NODE = "replace-node"  # Admin operation: replace a member with a new one of the same name.
 
 KILL_POINT = "kill point"  # A send or a file change, at which the simulator prefers to kill.

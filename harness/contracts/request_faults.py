@@ -76,7 +76,7 @@ def find_open_broken_connections(ops: Iterable[Op]) -> list[BrokenConnection]:
         if op.process == WATCH and op.f == BROKEN_CONNECTION_F:
             connection = msgspec.convert({**op.value, "is_closed": False}, BrokenConnection)
             counts[connection] += -1 if op.value["is_closed"] else 1
-    return list(+counts)
+    return [connection for connection, open_count in counts.items() if open_count > 0]
 
 
 InterceptionReport = AffectedRequest | BrokenConnection | StepEvent | StepReached

@@ -49,7 +49,8 @@ class ClientReply(Struct, frozen=True):
         return not self.has_error and 0 < self.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
     def __str__(self) -> str:
-        return str(self.status or "no reply") + " with an error" * self.has_error
+        text = str(self.status or "no reply")
+        return f"{text} with an error" if self.has_error else text
 
 
 class RequestId(Struct, frozen=True, order=True):

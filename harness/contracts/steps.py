@@ -265,9 +265,13 @@ class StepFault(Struct, frozen=True):
     def describe(self, site: str = "") -> str:
         """Describe the fault. `site` is the line of code that performs the step, if known."""
         step = self.step
-        is_delivery = step.request.startswith(DELIVERY_PREFIX)
-        templates = _DELIVERY_DESCRIPTIONS if is_delivery else _DESCRIPTIONS
-        text = (DISK_DESCRIPTIONS if step.receiver == DISK else templates)[self.effect].format(
+        if step.receiver == DISK:
+            templates = DISK_DESCRIPTIONS
+        elif step.request.startswith(DELIVERY_PREFIX):
+            templates = _DELIVERY_DESCRIPTIONS
+        else:
+            templates = _DESCRIPTIONS
+        text = templates[self.effect].format(
             sender=step.sender,
             receiver=step.receiver,
             request=step.request or "a request",

@@ -180,10 +180,12 @@ def suggest_stub(host: str, port: int, existing_stub: str = "") -> str:
     is_standard = is_smtp or port in (0, *HTTP_STUB_PORTS.values())
     entry = host if is_standard else f'"{host}:{port}"'
     name = host.replace(".", "-") if host[0].isalpha() else "external"
-    stub = f"`{name}: {{hosts: [{entry}], stub: {'smtp' if is_smtp else '{POST /: {}}'}}}`"
+    routes = "smtp" if is_smtp else "{POST /: {}}"
+    stub = f"`{name}: {{hosts: [{entry}], stub: {routes}}}`"
+    opening = "Add" if port and is_standard else "If it is an HTTP API, add"
+    next_step = "" if is_smtp else "; the next run lists the routes that it lacks"
     return (
-        f"{'Add' if port and is_standard else 'If it is an HTTP API, add'} the stub {stub} to the "
-        f"plan's `services`{'' if is_smtp else '; the next run lists the routes that it lacks'}."
+        f"{opening} the stub {stub} to the plan's `services`{next_step}."
         " If you have no plan yet, `weaklink init COMPOSE_FILE` writes one."
     )
 

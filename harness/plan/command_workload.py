@@ -12,8 +12,13 @@ from weaklink.harness.properties.syntax import FIELD_REFERENCE
 
 # The keys of a plan that were chosen for its previous workload.
 _REPLACED_KEYS = (
-    *("driver", "nemesis", "expect", "stop_on"),
-    *("ops", "pinned_clients", "burst_on_role_change"),
+    "driver",
+    "nemesis",
+    "expect",
+    "stop_on",
+    "ops",
+    "pinned_clients",
+    "burst_on_role_change",
 )
 
 
@@ -22,16 +27,18 @@ def replace_workload(tree: PlanNode, command: Sequence[str]) -> PlanNode | None:
     old = tree.child("workload") or PlanNode(None, tree.location)
     options = {**old.value} if isinstance(old.value, dict) else {}
     name = (options.get("name") or old).value
-    is_other = name != COMMAND if isinstance(name, str) else OPERATIONS in options
-    if is_other:  # Otherwise, unknown keys remain errors.
+    is_other_workload = name != COMMAND if isinstance(name, str) else OPERATIONS in options
+    if is_other_workload:  # Otherwise, unknown keys remain errors.
         requests = _find_http_requests(options.get(OPERATIONS))
-        if service := next((it.child("service") for it in requests), None):
+        if service := next((request.child("service") for request in requests), None):
             options.setdefault("service", service)
-        options = {k: v for k, v in options.items() if k in CommandOptions.__struct_fields__}
+        options = {
+            key: node for key, node in options.items() if key in CommandOptions.__struct_fields__
+        }
     tree.value["workload"] = PlanNode({**options, COMMAND: build_tree(command)}, old.location)
     for key in _REPLACED_KEYS:
         tree.value.pop(key, None)
-    return old if is_other else None
+    return old if is_other_workload else None
 
 
 def remove_dependent_properties(tree: PlanNode, workload: PlanNode) -> list[str]:
@@ -41,7 +48,7 @@ def remove_dependent_properties(tree: PlanNode, workload: PlanNode) -> list[str]
         warnings.append(f"{workload.location}: the command replaces this workload and its checks")
     properties = tree.child("properties")
     if properties and isinstance(properties.value, list):
-        for entry in [it for it in properties.value if _depends_on(it, workload)]:
+        for entry in [entry for entry in properties.value if _depends_on(entry, workload)]:
             properties.value.remove(entry)
             name = (entry.child("name") or entry).to_builtins()
             warnings.append(
@@ -66,6 +73,8 @@ def _depends_on(entry: PlanNode, workload: PlanNode) -> bool:
 
 def _find_http_requests(parent: PlanNode | None) -> Iterator[PlanNode]:
     """Yield the HTTP requests in a mapping whose values are requests or lists of requests."""
-    for _, child in parent.children() if parent else ():
+    if parent is None:
+        return
+    for _, child in parent.children():
         requests = child.value if isinstance(child.value, list) else [child]
-        yield from (it for it in requests if any(map(it.child, HTTP_METHODS)))
+        yield from (request for request in requests if any(map(request.child, HTTP_METHODS)))

@@ -89,9 +89,12 @@ def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:
         yield DisabledCheck("", "workload.duplicates", "detection of duplicates")
     if plan.workload.name == OPERATIONS:
         for name, operation in _as_mapping(options.get("operations")).items():
-            is_list = isinstance(operation, list) and bool(operation)
-            if _as_mapping(operation[0] if is_list else operation).get("min_ok_ops") == 0:
-                setting = f"workload.operations.{name}{'.0' * is_list}.min_ok_ops"
+            path = f"workload.operations.{name}"
+            if isinstance(operation, list) and operation:  # The first request has the options.
+                operation = operation[0]
+                path += ".0"
+            if _as_mapping(operation).get("min_ok_ops") == 0:
+                setting = f"{path}.min_ok_ops"
                 yield DisabledCheck("", setting, f"minimum of successful `{name}` operations")
 
 

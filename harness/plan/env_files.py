@@ -74,12 +74,13 @@ class _Definitions:
                 self.invalid_lines.append(location)
             elif name and value is not None and name not in self._overrides:
                 is_quoted = re.match(r"[^=]*=\s*'", source)
+                atoms = [Literal(value)] if is_quoted else parse_variables(value)
                 # Unlike `dotenv_values`, this does not expand the variables of the user's shell.
                 self.values[name] = "".join(
                     protect_braces(atom.value)
                     if isinstance(atom, Literal)
                     else atom.resolve(self.values)
-                    for atom in ([Literal(value)] if is_quoted else parse_variables(value))
+                    for atom in atoms
                 )
                 self.locations[name] = location
         return self
@@ -147,12 +148,15 @@ def _list_sources(plan: Plan) -> Iterator[tuple[OptionPath, EnvironmentSources]]
     elif plan.system.name == SERVICES and isinstance(services, Mapping):
         programs = {("system", "services", name): spec for name, spec in services.items()}
     programs = {path: spec for path, spec in programs.items() if isinstance(spec, Mapping)}
+
+    # An upgrade starts a program with changed options.
     for index, fault in enumerate(plan.nemesis):
         changes = fault.options.get("to")
         if isinstance(changes, Mapping) and changes.keys() & {"cwd", "env_file"}:
             service = str(fault.options.get("targets", "")).partition(".")[0]
             base = programs.get(("system",)) or programs.get(("system", "services", service), {})
             programs["nemesis", index, "to"] = {**base, **changes}
+
     for path, spec in programs.items():
         options = {key: spec[key] for key in EnvironmentSources.__struct_fields__ if key in spec}
         if options.keys() & {"cwd", "env_file"}:

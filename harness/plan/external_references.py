@@ -92,15 +92,18 @@ def find_server_hosts(name: str, value: str) -> list[str]:
     else:
         addresses = re.findall(r"(?i)(?:^|[\s;:])(?:host|hostaddr|server)\s*=\s*([^\s;,]+)", value)
         addresses += re.findall(r"@tcp\((.*?)\)", value)  # Go's driver for MySQL.
-    hosts = (re.match(_HOST, it.strip()) for address in addresses for it in address.split(","))
+    hosts = (re.match(_HOST, part.strip()) for address in addresses for part in address.split(","))
     return [host[0] for host in hosts if host]
 
 
 def find_host_variables(port_name: str, variables: Mapping[str, str]) -> list[str]:
     """Return the names of the variables that hold the host for a port, such as DB_HOST."""
     port = _PORT_NAME.fullmatch(port_name)
+    if port is None:
+        return []
+    prefix = port[1]  # "DB" for DB_PORT.
     hosts = map(_HOST_NAME.fullmatch, variables)
-    return [host[0] for host in hosts if host and port and host[1] == port[1]]
+    return [host.string for host in hosts if host and host[1] == prefix]
 
 
 def _find_database_path(name: str, value: str) -> str:

@@ -160,11 +160,42 @@ def parse_plan(
     system = tree.child("system")
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
         _include_system(tree, (path or Path()).parent / system.value, environ, issues)
+
     replaced = None
     if command:
         from weaklink.harness.plan import command_workload
 
         replaced = command_workload.replace_workload(tree, command)
+    deprecations = _apply_overrides_and_renames(tree, overrides, environ, issues)
+    notes = command_workload.remove_dependent_properties(tree, replaced) if replaced else []
+
+    system = tree.child("system")
+    workload = tree.child("workload")
+    if (system and system.child(COMPOSE)) or (workload and workload.child(COMMAND)):
+        tree.value.setdefault("driver", build_tree("live"))  # Neither can be simulated.
+    if system_only:
+        _keep_only_system(tree)
+    system_name = system.child("name") if system else None
+    if not (system_name and is_import_path(str(system_name.value))):
+        _keep_environment_as_written(tree)
+
+    plan, errors = _convert_tree(tree, path, environ)
+    if plan and any("{" in value for _, value in tree.collect_variables()):
+        protect_variables(tree, environ, has_programs=plan.system.name in _USER_SYSTEMS)
+        plan, errors = _convert_tree(tree, path, environ)
+    issues += _locate_errors(tree, errors, issues)
+    if plan and path and not plan.python_path:
+        plan = replace(plan, python_path=_find_python_path(plan, path.parent))
+    return ParsedPlan(plan, tree, issues, deprecations, notes)
+
+
+def _apply_overrides_and_renames(
+    tree: PlanNode,
+    overrides: Sequence[str | FieldOverride],
+    environ: Mapping[str, str],
+    issues: list[ValidationIssue],
+) -> list[str]:
+    """Change `tree` in place, and return a warning for each deprecated spelling."""
     tree.record_paths()
     renamer = PlanRenamer(RENAMES, tree, issues)
     early, late = _split_overrides([_as_override(change) for change in overrides])
@@ -174,23 +205,7 @@ def parse_plan(
     for change in late:
         apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
-    notes = command_workload.remove_dependent_properties(tree, replaced) if replaced else []
-    system = tree.child("system")
-    workload = tree.child("workload")
-    if (system and system.child(COMPOSE)) or (workload and workload.child(COMMAND)):
-        tree.value.setdefault("driver", build_tree("live"))  # Neither can be simulated.
-    if system_only:
-        _keep_only_system(tree)
-    if not (system and (name := system.child("name")) and is_import_path(str(name.value))):
-        _keep_environment_as_written(tree)
-    plan, errors = _convert_tree(tree, path, environ)
-    if plan and any("{" in value for _, value in tree.collect_variables()):
-        protect_variables(tree, environ, has_programs=plan.system.name in _USER_SYSTEMS)
-        plan, errors = _convert_tree(tree, path, environ)
-    issues += _locate_errors(tree, errors, issues)
-    if plan and path and not plan.python_path:
-        plan = replace(plan, python_path=_find_python_path(plan, path.parent))
-    return ParsedPlan(plan, tree, issues, renamer.warnings, notes)
+    return renamer.warnings
 
 
 def _keep_environment_as_written(node: PlanNode, field: str = "") -> None:
@@ -212,13 +227,19 @@ def _keep_only_system(tree: PlanNode) -> None:
 
 def _find_python_path(plan: Plan, directory: Path) -> str:
     """Return the plan's `directory` if its Python code is there, so that a saved plan finds it."""
-    references = [plan.workload.name] * plan.has_user_class + list(plan.python_properties.values())
+    references = list(plan.python_properties.values())
+    if plan.has_user_class:
+        references.append(plan.workload.name)
     packages = {re.split("[.:]", reference)[0] for reference in references}
-    if not any((directory / f"{it}.py").is_file() or (directory / it).is_dir() for it in packages):
+    if not any(
+        (directory / f"{name}.py").is_file() or (directory / name).is_dir() for name in packages
+    ):
         return ""
     real = directory.resolve()
     cwd = Path.cwd()
-    return "" if real == cwd else str(real.relative_to(cwd) if real.is_relative_to(cwd) else real)
+    if real == cwd:
+        return ""
+    return str(real.relative_to(cwd) if real.is_relative_to(cwd) else real)
 
 
 def _include_system(
@@ -283,8 +304,11 @@ def _split_overrides(
     early: list[FieldOverride] = []
     late: list[FieldOverride] = []
     for change in reversed(changes):
-        is_replaced = any(change.field.startswith(f"{it.field}.") for it in early)
-        (early if is_replaced or _selects_component(change.field) else late).insert(0, change)
+        is_replaced = any(change.field.startswith(f"{later.field}.") for later in early)
+        if is_replaced or _selects_component(change.field):
+            early.insert(0, change)
+        else:
+            late.insert(0, change)
     return early, late
 
 
@@ -313,8 +337,13 @@ def _convert_tree(
     if tree.child("command") and not tree.child("system"):
         message = "this file describes a program, not a plan; name it as the `system` of a plan"
         return None, [OptionError((), message, OptionCode.MISSING_KEY)]
+
     plan_keys = PlanDocument.__struct_fields__
-    data = {k: v for k, v in tree.to_builtins().items() if v is not None or k not in plan_keys}
+    data = {
+        key: value
+        for key, value in tree.to_builtins().items()
+        if value is not None or key not in plan_keys
+    }
     for key in ("title", "description"):  # These are only displayed, so variables stay as written.
         if key in data and tree.value[key].source_text:
             data[key] = tree.value[key].source_text.replace("$${", "${")
@@ -328,14 +357,17 @@ def _convert_tree(
         errors.insert(0, OptionError(("name",), message))
     if "system" not in values or "workload" not in values:
         return None, errors
+
     errors += _resolve_counts(values)
     if "ops" in values:
         # Sort the nodes too, so that an index in the plan leads to the entry that the user wrote.
         ops = values["ops"]
         nodes = tree.value["ops"].value
         order = sorted(range(len(ops)), key=lambda index: ops[index].at)
-        values["ops"], nodes[:] = tuple(ops[i] for i in order), [nodes[i] for i in order]
+        values["ops"] = tuple(ops[index] for index in order)
+        nodes[:] = [nodes[index] for index in order]
     values.setdefault("name", "run")  # The name is invalid; validate the rest all the same.
+
     names = find_variable_names(tree.collect_variables().values())
     secret_names = _select_secret_names(names, values.get("secrets", ()), environ)
     public = {name: environ.get(name) for name in names if name not in secret_names}
@@ -385,8 +417,10 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
 
 def count_service_nodes(services: Any) -> int:
     """Return the total number of nodes of `services`, which may not be validated yet."""
+    if not isinstance(services, Mapping):
+        return 1
     count = 0
-    for service in services.values() if isinstance(services, Mapping) else ():
+    for service in services.values():
         options = service if isinstance(service, Mapping) else {}
         replicas = options.get("replicas")
         if not options.get("oneshot"):
@@ -435,13 +469,17 @@ def _find_secret_variables(
         patterns += [r"\.system\.(?!name$)", r"\.nemesis\.to\b"]
     if has_requests:
         patterns.append(r"\.workload\b")
-    in_templates = {name: value and protect_braces(value) for name, value in public.items()}
-    return {
-        (stable_field_path(field), value): expand_selected(
-            written, public if restore_braces(value) == value else in_templates
-        )
-        for (field, value), written in tree.collect_variables().items()
-        if not public.keys() >= set(find_variable_names([written]))
-        and re.match("|".join(patterns), stable_field_path(field))
-        and not _NEEDED_TO_CHECK.match(field)
+    may_hold_secret = re.compile("|".join(patterns)).match
+
+    in_templates = {
+        name: protect_braces(value) if value else value for name, value in public.items()
     }
+    secret_variables = {}
+    for (field, value), written in tree.collect_variables().items():
+        stable_path = stable_field_path(field)
+        uses_secret = any(name not in public for name in find_variable_names([written]))
+        if uses_secret and may_hold_secret(stable_path) and not _NEEDED_TO_CHECK.match(field):
+            has_protected_braces = restore_braces(value) != value
+            public_values = in_templates if has_protected_braces else public
+            secret_variables[stable_path, value] = expand_selected(written, public_values)
+    return secret_variables

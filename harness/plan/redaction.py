@@ -41,6 +41,7 @@ T = TypeVar("T")
 
 _ZERO_RUN = bytes(256)
 _ZEROS = re.compile(b"\0*")
+_MATCHES_NOTHING = r"\A(?!)"
 
 # Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
 _JSON_ESCAPE_TABLES = (
@@ -137,11 +138,13 @@ class SecretRedactor:
             if part not in saved
             for variant in _encode_variants(part)
         }
+
         longest_first = sorted(self._placeholders, key=len, reverse=True)
-        pattern = "|".join(map(_make_pattern, longest_first)) or r"\A(?!)"
+        pattern = "|".join(map(_make_pattern, longest_first)) or _MATCHES_NOTHING
         self._text_pattern = re.compile(pattern)
         self._bytes_pattern = re.compile(os.fsencode(pattern))
         self._variable_bytes = list(map(os.fsencode, longest_first))
+
         self._plan = plan
         self._saved_plan = saved
         self._captured = _SubstringIndex()
@@ -194,15 +197,18 @@ class SecretRedactor:
         if not self:
             return op
         if op.process == NEMESIS:
-            untrusted_keys = (
-                ("reason", "description") if op.f == "exec" else ("reason",)
-            )  # The user's command.
+            # The description of an `exec` fault is the user's command.
+            untrusted_keys = ("reason", "description") if op.f == "exec" else ("reason",)
             if isinstance(value, dict):
                 value = {
-                    k: self._redact_value(v) if k in untrusted_keys else v for k, v in value.items()
+                    key: self._redact_value(field) if key in untrusted_keys else field
+                    for key, field in value.items()
                 }
         elif op.f in (LOGGED_F, ASSERTION_F) and not op.is_client and value:
-            value = {k: v if k == "kind" else self._redact_value(v) for k, v in value.items()}
+            value = {
+                key: field if key == "kind" else self._redact_value(field)
+                for key, field in value.items()
+            }
         elif op.is_client or op.f != "role":
             value = self._redact_value(value)
         error, observed, report = self._redact_value((op.error, op.observed, op.report))
@@ -252,10 +258,8 @@ class SecretRedactor:
                     suffixes += [
                         (size, placeholder) for size in sizes if after.startswith(variant[-size:])
                     ]
-            (prefix_size, prefix_placeholder), (suffix_size, suffix_placeholder) = (
-                max(prefixes),
-                max(suffixes),
-            )
+            prefix_size, prefix_placeholder = max(prefixes)
+            suffix_size, suffix_placeholder = max(suffixes)
             pieces[i - 1] = before[: len(before) - prefix_size] + prefix_placeholder
             pieces[i] = suffix_placeholder + after[suffix_size:]
         return TRUNCATION_MARKER.join(pieces)
@@ -266,7 +270,9 @@ class SecretRedactor:
         In a binary file, secrets become asterisks so that the length is preserved. A file that
         cannot be rewritten is deleted.
         """
-        for path in files if self else ():
+        if not self:
+            return
+        for path in files:
             if not path.is_symlink() and path.is_file() and path.stat().st_size:
                 try:
                     self._redact_file(path)
@@ -317,14 +323,16 @@ class SecretRedactor:
             redact = self._redact_text_bytes if is_text else self._mask_bytes
             # The run log may hold truncated secrets, which a search does not find.
             may_have_secrets = path.name == RUN_LOG_FILE or self._captured
-            changed = {
-                start: redacted
-                for start, end in extents
-                if self._has_variables(original := data[start:end]) or may_have_secrets
-                if (redacted := redact(original)) != original
-            }
+            changed = {}  # The new content of each extent, by its start.
+            for start, end in extents:
+                original = data[start:end]
+                if may_have_secrets or self._has_variables(original):
+                    redacted = redact(original)
+                    if redacted != original:
+                        changed[start] = redacted
             if not changed:
                 return
+
             mode = path.stat().st_mode
             path.unlink()  # The file may be hard-linked from outside the run directory.
             with path.open("wb") as copy:
@@ -336,7 +344,7 @@ class SecretRedactor:
 
     def _has_variables(self, data: bytes) -> bool:
         """Search for each value separately, which is much faster than the regular expression."""
-        return any(it in data for it in self._variable_bytes)
+        return any(secret in data for secret in self._variable_bytes)
 
     def _redact_text_bytes(self, data: bytes) -> bytes:
         return os.fsencode(self._redact_value(os.fsdecode(data)))
@@ -344,7 +352,9 @@ class SecretRedactor:
     def _mask_bytes(self, data: bytes) -> bytes:
         if self._has_variables(data):
             data = self._bytes_pattern.sub(lambda match: b"*" * len(match[0]), data)
-        text = self._captured.replace(os.fsdecode(data), lambda it: "*" * len(os.fsencode(it)))
+        text = self._captured.replace(
+            os.fsdecode(data), lambda secret: "*" * len(os.fsencode(secret))
+        )
         return os.fsencode(text)
 
 

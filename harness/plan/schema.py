@@ -58,15 +58,23 @@ DEFAULT_RATE = 100.0
 UNLIMITED_RATE = math.inf
 MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
-RESERVED_NAMES = (
-    *("current", "latest"),
-    *("index.html", "failures.json", "README.md"),
-)
+RESERVED_NAMES = ("current", "latest", "index.html", "failures.json", "README.md")
 SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
 _YAML_STR_TAG = "tag:yaml.org,2002:str"
 _YAML_MAP_TAG = "tag:yaml.org,2002:map"
+# The keys that a saved plan has only if they are in use.
+_OMITTED_IF_EMPTY = (
+    "burst_on_role_change",
+    "pinned_clients",
+    "overrides",
+    "python_path",
+    "secrets",
+    "record_steps",
+    "sweep_session",
+)
+_OMITTED_IF_NONE = ("rate", "recovery_time", "max_outage", "settle")
 
 
 class ComponentSpec(Struct, frozen=True):
@@ -342,8 +350,11 @@ class ScheduledOp(Options, kw_only=False):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error if `client` or `f` is missing, unless the entry has only a time."""
         given = {"client": self.client is not None, "f": bool(self.f)}
-        if any(given.values()) or self.node or (self.key, self.value) != (None, None):
-            for key in (key for key, is_given in given.items() if not is_given):
+        has_arguments = self.node or self.key is not None or self.value is not None
+        if not any(given.values()) and not has_arguments:
+            return
+        for key, is_given in given.items():
+            if not is_given:
                 message = "this key is required, unless `at` is the only key"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
 
@@ -609,12 +620,13 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     document = dump_options(plan, PlanDocument, omit_defaults=compact)
     if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
-    unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
-    omitted = [key for key in (*unused, "record_steps", "sweep_session") if not getattr(plan, key)]
-    optional = ("rate", "recovery_time", "max_outage", "settle")
-    omitted += [key for key in optional if getattr(plan, key) is None]
-    for key in (*omitted, *(("title", "description") if compact else ())):
+    omitted = [key for key in _OMITTED_IF_EMPTY if not getattr(plan, key)]
+    omitted += [key for key in _OMITTED_IF_NONE if getattr(plan, key) is None]
+    if compact:
+        omitted += ["title", "description"]
+    for key in omitted:
         document.pop(key, None)
+
     header = f"# Run again with: {command}\n" if command else ""
     ops = document.pop("ops", None)
     document = _to_yaml_data(document, plan.variables)

@@ -48,7 +48,8 @@ def parse_ssh_target(text: str) -> SshTarget:
     match = _ADDRESS_PATTERN.fullmatch(text)
     if match is None or not 0 < int(match[3] or 22) < 65_536:
         raise UserError(f"expected {EXPECTED_ADDRESS}, got {text!r}")
-    return SshTarget(match[2], match[1], int(match[3]) if match[3] else None)
+    user, host, port = match.groups()
+    return SshTarget(host, user, int(port) if port else None)
 
 
 def has_password(text: str) -> bool:

@@ -70,7 +70,7 @@ def find_settings(
         found.setdefault(setting, set()).add(value)
         return value
 
-    _map_settings(system, options, defaults, record)
+    _SettingMapper(defaults, record).map_system(system, options)
     return {setting: values.pop() for setting, values in found.items() if len(values) == 1}
 
 
@@ -89,9 +89,7 @@ def override_settings(
     >>> override_settings("program", options, lambda name: {}, {"--batch": 2})
     {'command': ['./kv', '--batch', '2']}
     """
-    return _map_settings(
-        system, options, defaults, lambda setting, value: overrides.get(setting, value)
-    )
+    return _SettingMapper(defaults, overrides.get).map_system(system, options)
 
 
 def program_setting_names(options: object) -> set[str]:
@@ -149,13 +147,14 @@ def infer_duration(name: str, value: SettingValue) -> Nanos:
         with suppress(ValueError):  # An out-of-range duration means "never".
             return parse_duration(value)
         return 0
-    if not (_DURATION_NAME.search(normalized) and 0 < value < inf) or _NON_QUANTITY_NAME.search(
-        normalized
-    ):
+    is_duration = _DURATION_NAME.search(normalized) and not _NON_QUANTITY_NAME.search(normalized)
+    if not is_duration or not 0 < value < inf:
         return 0
-    if is_in_ms(name) or "sec" in normalized:
-        return round(value * (MS if is_in_ms(name) else SECOND))
-    return round(value * (SECOND if value < 30 else MS if value < 10 * MS else 1))
+    if is_in_ms(name):
+        return round(value * MS)
+    if "sec" in normalized or value < 30:
+        return round(value * SECOND)
+    return round(value * MS) if value < 10_000_000 else round(value)
 
 
 def find_source_durations(source: str) -> Iterator[Nanos]:
@@ -168,90 +167,95 @@ def find_source_durations(source: str) -> Iterator[Nanos]:
     for name, number, unit in _SOURCE_CONSTANT.findall(source):
         value = float(number.replace("_", ""))
         unit_ns = {"MS": MS, "SECOND": SECOND}.get(unit)
-        if time := round(value * unit_ns) if unit_ns else infer_duration(name, value):
-            yield time
+        duration = round(value * unit_ns) if unit_ns else infer_duration(name, value)
+        if duration:
+            yield duration
 
 
-def _map_settings(
-    system: str,
-    options: SystemOptionValues,
-    defaults: DefaultsLookup,
-    transform: SettingTransform,
-    name_prefix: str = "",
-) -> SystemOptionValues:
-    """Return a copy of a system's options with `transform` applied to each numeric setting.
+class _SettingMapper:
+    """Applies a function to each numeric setting of a system.
 
-    `transform(name, value)` returns the new value. Settings include default options, and the named
-    numbers in a program's command, environment and files.
+    Args:
+        defaults: Returns the default options of a system, which are settings too.
+        transform: Returns the new value of a setting, given its name and its value.
+        name_prefix: Precedes the names of the settings, to identify their service.
     """
 
-    def map_scalar(key: str, value: Any) -> Any:
-        if isinstance(value, bool) or not isinstance(value, int | float | str):
-            return value
-        if not isinstance(value, str):
-            return transform(name_prefix + key, value)
-        if not re.fullmatch(SETTING_PATTERN, value):
-            return value
-        new = transform(name_prefix + key, old := _parse_value(value))
-        return value if new == old else str(new)
+    def __init__(
+        self, defaults: DefaultsLookup, transform: SettingTransform, name_prefix: str = ""
+    ) -> None:
+        self._defaults = defaults
+        self._transform = transform
+        self._name_prefix = name_prefix
 
-    def map_text(text: str, *, is_command: bool = False) -> str:
-        def map_match(item: re.Match[str]) -> str:
-            is_flag = item[1].startswith("-") or item[2].strip(f" {_ARG_SEPARATOR}")
-            if is_command and not is_flag:  # In `batch.py 7000`, the number has no name.
-                return item[0]
-            number = item[3].replace("_", "")
-            return (
-                item[0]
-                if (new := map_scalar(item[1], number)) == number
-                else item[1] + item[2] + new
-            )
-
-        return _NAMED_NUMBER.sub(map_match, text)
-
-    def map_service(service_name: str, service: Any) -> Any:
-        spec = {service: {}} if isinstance(service, str) else service
-        prefix = setting_prefix(service_name)
-        if "command" in spec:
-            return _map_settings(PROGRAM, spec, defaults, transform, prefix)
-        changed = {
-            key: _map_settings(key, value or {}, defaults, transform, prefix)
-            if defaults(key)
-            else value
-            for key, value in spec.items()
-        }
-        if type(spec.get(REPLICAS)) is int:
-            changed[REPLICAS] = transform(prefix + REPLICAS, spec[REPLICAS])
+    def map_system(self, system: str, options: SystemOptionValues) -> SystemOptionValues:
+        """Return a copy of a system's options with each setting transformed."""
+        changed = dict(options)
+        for key, value in {**self._defaults(system), **options}.items():
+            with suppress(AttributeError, TypeError):  # Validation reports wrong types later.
+                if key in _SHADOWED_OPTIONS and key in program_setting_names(options):
+                    continue
+                new = self._map_option(system, key, value)
+                if new != value:
+                    changed[key] = new
         return changed
 
-    def map_option(key: str, value: Any) -> Any:
+    def _map_option(self, system: str, key: str, value: Any) -> Any:
         if system == PROGRAM and key == "command" and isinstance(value, list | tuple):
-            args = (str(arg) if type(arg) is int else arg for arg in value)
-            return map_text(_ARG_SEPARATOR.join(args), is_command=True).split(_ARG_SEPARATOR)
+            command = _ARG_SEPARATOR.join(str(arg) if type(arg) is int else arg for arg in value)
+            return self._map_text(command, is_command=True).split(_ARG_SEPARATOR)
         if system == PROGRAM and key == "files":
             return {
-                f: item if PurePath(f).suffix in SCRIPT_SUFFIXES else map_text(item)
-                for f, item in value.items()
+                file: text if PurePath(file).suffix in SCRIPT_SUFFIXES else self._map_text(text)
+                for file, text in value.items()
             }
         if key == "services":
-            return {
-                service_name: map_service(service_name, service)
-                for service_name, service in value.items()
-            }
+            return {name: self._map_service(name, service) for name, service in value.items()}
         if key in ("environment", "settings"):
-            return {inner_key: map_scalar(inner_key, item) for inner_key, item in value.items()}
-        if key in _SHADOWED_OPTIONS and key in program_setting_names(options):
-            return value
-        new = map_scalar(key, value)
+            return {name: self._map_scalar(name, setting) for name, setting in value.items()}
+        new = self._map_scalar(key, value)
         is_seconds = isinstance(new, str) and new != value and value.endswith("s")
         return _parse_value(new) if is_seconds else new  # A plan writes `timeout: 2`.
 
-    changed = dict(options)
-    for key, value in {**defaults(system), **options}.items():
-        with suppress(AttributeError, TypeError):  # Validation reports wrong types later.
-            if (new := map_option(key, value)) != value:
-                changed[key] = new
-    return changed
+    def _map_service(self, name: str, service: Any) -> Any:
+        spec = {service: {}} if isinstance(service, str) else service
+        prefix = setting_prefix(name)
+        mapper = _SettingMapper(self._defaults, self._transform, prefix)
+        if "command" in spec:
+            return mapper.map_system(PROGRAM, spec)
+        changed = {}
+        for key, value in spec.items():
+            is_database = bool(self._defaults(key))
+            changed[key] = mapper.map_system(key, value or {}) if is_database else value
+        if type(spec.get(REPLICAS)) is int:
+            changed[REPLICAS] = self._transform(prefix + REPLICAS, spec[REPLICAS])
+        return changed
+
+    def _map_text(self, text: str, *, is_command: bool = False) -> str:
+        """Transform each named number in a command or a configuration file."""
+
+        def map_match(match: re.Match[str]) -> str:
+            name, separator, written = match.groups()
+            is_flag = name.startswith("-") or separator.strip(f" {_ARG_SEPARATOR}")
+            if is_command and not is_flag:  # In `batch.py 7000`, the number has no name.
+                return match[0]
+            number = written.replace("_", "")
+            new = self._map_scalar(name, number)
+            return match[0] if new == number else name + separator + new
+
+        return _NAMED_NUMBER.sub(map_match, text)
+
+    def _map_scalar(self, key: str, value: Any) -> Any:
+        """Transform a number, or a string that spells a number or a duration. Keep other values."""
+        if isinstance(value, bool) or not isinstance(value, int | float | str):
+            return value
+        if not isinstance(value, str):
+            return self._transform(self._name_prefix + key, value)
+        if not re.fullmatch(SETTING_PATTERN, value):
+            return value
+        old = _parse_value(value)
+        new = self._transform(self._name_prefix + key, old)
+        return value if new == old else str(new)
 
 
 def _normalize_name(name: str) -> str:
@@ -261,4 +265,6 @@ def _normalize_name(name: str) -> str:
 
 
 def _parse_value(text: str) -> SettingValue:
-    return text if text.endswith("s") else float(text) if "." in text else int(text)
+    if text.endswith("s"):  # A duration keeps its unit.
+        return text
+    return float(text) if "." in text else int(text)

@@ -19,7 +19,10 @@ from weaklink.harness.contracts.system import plugin_import_path
 if TYPE_CHECKING:
     import yaml
 
-_VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-((?:\{[^{}]*\}|[^}])*))?\}")
+# `$${`, `${NAME}` or `${NAME:-default}`.
+_VARIABLE = re.compile(
+    r"\$(?P<escaped>\$\{)|\$\{(?P<name>\w+)(?::-(?P<default>(?:\{[^{}]*\}|[^}])*))?\}"
+)
 MIN_SECRET_LENGTH = 6  # Shorter values match unrelated text too often to be redacted.
 MAX_PLAN_LENGTH = 1_000_000  # In characters.
 MAX_VALUES = 100_000  # Per plan. An alias counts each time that it is used.
@@ -112,9 +115,9 @@ class PlanNode(Struct):
                 written_path = (*node.path, *path[depth:])
         # A message may also quote other values. Short ones are replaced only in their own field.
         others = {
-            variable: text
-            for variable, text in self.collect_variables().items()
-            if len(variable[1]) >= MIN_SECRET_LENGTH
+            (field, value): text
+            for (field, value), text in self.collect_variables().items()
+            if len(value) >= MIN_SECRET_LENGTH
         }
         message = unexpand_variables(message, node.collect_variables() | others)
         return ValidationIssue(node.location, format_path(written_path), message, code)
@@ -134,11 +137,8 @@ class PlanNode(Struct):
         """
         if self.source_text:
             return {(field, str(self.value)): self.source_text}
-        children = self.value if isinstance(self.value, dict) else {}
-        if isinstance(self.value, list):
-            children = dict(enumerate(self.value))
         texts: dict[tuple[str, str], str] = {}
-        for key, child in children.items():
+        for key, child in self.children():
             texts |= child.collect_variables(f"{field}.{key}")
         return texts
 
@@ -161,7 +161,7 @@ def find_variable_names(source_texts: Iterable[str]) -> list[str]:
     >>> find_variable_names(["--bug=${BUG:-}", "${USER}:${PASSWORD}", "$${BUG}", "${BUG}"])
     ['BUG', 'USER', 'PASSWORD']
     """
-    found = (match[2] for text in source_texts for match in _VARIABLE.finditer(text))
+    found = (match["name"] for text in source_texts for match in _VARIABLE.finditer(text))
     return list(dict.fromkeys(filter(None, found)))
 
 
@@ -171,8 +171,9 @@ def extract_variable_values(expanded: str, source_text: str) -> list[tuple[str, 
     >>> extract_variable_values("--login=me:s3cret", "--login=${USER}:${PASSWORD:-}")
     [('USER', 'me'), ('PASSWORD', 's3cret')]
     """
-    variables = [match[2] for match in _VARIABLE.finditer(source_text) if match[2]]
-    marked = _VARIABLE.sub(lambda match: match[1] or "\0", source_text)
+    variables = [match["name"] for match in _VARIABLE.finditer(source_text) if match["name"]]
+    # Turn the source text into a pattern with one group in place of each variable.
+    marked = _VARIABLE.sub(lambda match: match["escaped"] or "\0", source_text)
     found = re.fullmatch("(.*?)".join(map(re.escape, marked.split("\0"))), expanded, re.DOTALL)
     return list(zip(variables, found.groups() if found else [expanded], strict=False))
 
@@ -184,9 +185,11 @@ def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:
     """
 
     def substitute(match: re.Match[str]) -> str:
-        if match[1]:
+        if match["escaped"]:
             return "${"
-        return protect_braces(environ[match[2]]) if match[2] in environ else match[3] or ""
+        if match["name"] in environ:
+            return protect_braces(environ[match["name"]])
+        return match["default"] or ""
 
     return _VARIABLE.sub(substitute, source_text)
 
@@ -201,10 +204,12 @@ def expand_selected(source_text: str, values: Mapping[str, str | None]) -> str:
     """
 
     def substitute(match: re.Match[str]) -> str:
-        if match[2] not in values:
+        if match["name"] not in values:
             return match[0]
-        value = values[match[2]]
-        return ((match[3] or "") if value is None else value).replace("${", "$${")
+        value = values[match["name"]]
+        if value is None:
+            value = match["default"] or ""
+        return value.replace("${", "$${")
 
     return _VARIABLE.sub(substitute, source_text)
 
@@ -615,7 +620,7 @@ class _TreeBuilder:
             return self.report_issue(
                 location, field, f"{surrogate[0]!r} is a UTF-16 surrogate, not a character"
             )
-        has_variables = any(match[2] for match in _VARIABLE.finditer(node.value))
+        has_variables = any(match["name"] for match in _VARIABLE.finditer(node.value))
         source_text = node.value if has_variables else ""
         tag = node.tag
         if text != node.value and node.style is None:
@@ -637,10 +642,10 @@ class _TreeBuilder:
         """Replace each `${NAME}` in `text` from the environment, and report unset variables."""
 
         def substitute(match: re.Match[str]) -> str:
-            if match[1]:
+            if match["escaped"]:
                 return "${"
-            name = match[2]
-            default = match[3]
+            name = match["name"]
+            default = match["default"]
             if name not in self.environ and default is None:
                 message = f"the environment has no variable {name!r}"
                 self.report_issue(location, field, message, OptionCode.UNSET_VARIABLE)

@@ -62,7 +62,8 @@ def find_issues(text: str, **options: Any) -> list[str]:
     ],
 )
 def test_external_reference_is_rejected_unless_overridden_or_allowed(line: str) -> None:
-    text, name = f"DEBUG=1\n\n# A comment\n\n{line}\n", line.partition("=")[0]
+    text = f"DEBUG=1\n\n# A comment\n\n{line}\n"
+    name = line.partition("=")[0]
     assert find_issues(text) == [f".env:5 {name} external-reference"]
     assert find_issues(text, environment={name: "{db}"}) == []
     assert find_issues(text, allow_external=[name]) == []
