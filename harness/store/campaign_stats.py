@@ -164,19 +164,21 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             {} if is_replay_command(run.reproduce) else {describe_configuration(run): 1}
         )
         for name in configurations:
-            self.passed[name] = self.passed.get(name, 0) + (run.exit_code == EXIT_OK)
+            self.passed.setdefault(name, 0)  # The entry also shows that the configuration ran.
+            if run.exit_code == EXIT_OK:
+                self.passed[name] += 1
         if signature:
             stats = FailureStats(
-                1,
-                configurations,
-                start_time,
-                start_time,
-                run.exit_code,
-                run.summary,
-                run.reproduce,
-                directory,
-                run.remedy,
-                run.accepted_reason,
+                runs=1,
+                configurations=configurations,
+                first=start_time,
+                last=start_time,
+                exit_code=run.exit_code,
+                summary=run.summary,
+                reproduce=run.reproduce,
+                directory=directory,
+                remedy=run.remedy,
+                accepted_reason=run.accepted_reason,
             )
             self._add_failure_stats(signature, stats)
 
@@ -223,12 +225,12 @@ def list_run_directories(results_dir: Path) -> list[Path]:
 
 def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
     """Load a summary of each run in the current format, oldest first, skipping symbolic links."""
-    runs = [
-        run
-        for directory in list_run_directories(results_dir)
-        if read_run_format(directory) == FORMAT_VERSION
-        if (run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"))
-    ]
+    runs = []
+    for directory in list_run_directories(results_dir):
+        if read_run_format(directory) != FORMAT_VERSION:
+            continue
+        if run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"):
+            runs.append(run)
     return sorted(runs, key=lambda run: (run.start_time, run.directory))
 
 
@@ -294,6 +296,7 @@ def group_into_sessions(
         for run in runs
         if run.directory not in counted and run.exit_code != UNFINISHED
     ]
+
     groups: list[list[RunTally]] = []
     seen_work: set[tuple[str, str]] = set()
     for tally in sorted(tallies, key=lambda tally: tally.started, reverse=True):
@@ -409,7 +412,7 @@ def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> Failur
         configurations=dict(Counter(preferred.configurations) + Counter(other.configurations)),
         first=min(preferred.first, other.first),
         last=max(preferred.last, other.last),
-        accepted_reason=other.accepted_reason and preferred.accepted_reason,
+        accepted_reason=preferred.accepted_reason if other.accepted_reason else "",
     )
 
 
@@ -441,7 +444,8 @@ def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | 
         if not found:
             return None
         run = SavedRunSummary(read_error=str(error) if RESULTS_FILE in found else "")
-    run.directory, run.plan = relative_path, run.plan or directory.parent.name
+    run.directory = relative_path
+    run.plan = run.plan or directory.parent.name
     run.start_time = (
         parse_datetime(run.started)
         or parse_datetime(directory.name)

@@ -52,6 +52,8 @@ MAX_STEPS = 20  # Per trace.
 MAX_CHAIN_LENGTH = 6  # How many messages are followed backwards from a step.
 MAX_STEPS_PER_HEURISTIC = 6
 MAX_TRACED_OPS = 4  # Operations whose messages are followed.
+MAX_CROSSINGS = 3  # A field that passes a number more often explains nothing.
+OTHER_NODE_AGE_FACTOR = 5  # A step of an uninvolved node counts as this many times older.
 RARE_FRACTION = 0.03  # A function is rare if it runs in at most this fraction of the steps.
 COMMON_FRACTION = 0.3  # A function that runs in a larger fraction of the steps is not listed.
 # Display limits for one step.
@@ -197,6 +199,7 @@ def select_operation_steps(
                     *islice(_follow_causes(steps, i), 1),
                 ],
             )
+
     for call in calls[:MAX_TRACED_OPS]:
         last = next((i for i, step in enumerate(steps) if _completes_call(step, call)), None)
         if last is None:
@@ -211,6 +214,7 @@ def select_operation_steps(
             _extend_selection(
                 selected, islice(_find_key_changes(steps[:last], call, steps[last].source), 2)
             )
+
     before = steps[: max(selected, default=0) + 1]
     nodes = {steps[i].node for i in selected}
     _extend_selection(selected, _find_restarts(before, nodes))
@@ -245,19 +249,19 @@ def describe_steps(
         reports = [effect for effect in step.effects if isinstance(effect, ReportState)]
         described.append(
             TraceStep(
-                number,
-                step.time,
-                step.node,
-                describer.describe_input(step),
-                truncate_list(_describe_effects(step, sent, describer), MAX_EFFECTS),
-                describer.describe_changes(step, MAX_CHANGES, MAX_CHANGE_WIDTH),
-                describer.list_functions(step, MAX_FUNCTIONS, COMMON_FRACTION),
-                list(selected).index(i) + 1,
-                formatter.redact(selected[i]),
-                step.source,
-                None if step.cause is None else steps[step.cause].time,
-                None if step.cause is None else numbers.get(step.cause),
-                truncate_list(list(map(describer.describe_report, reports)), MAX_EFFECTS),
+                number=number,
+                time=step.time,
+                node=step.node,
+                input=describer.describe_input(step),
+                effects=truncate_list(_describe_effects(step, sent, describer), MAX_EFFECTS),
+                state_changes=describer.describe_changes(step, MAX_CHANGES, MAX_CHANGE_WIDTH),
+                functions=describer.list_functions(step, MAX_FUNCTIONS, COMMON_FRACTION),
+                rank=list(selected).index(i) + 1,
+                reason=formatter.redact(selected[i]),
+                source=step.source,
+                sent=None if step.cause is None else steps[step.cause].time,
+                cause=None if step.cause is None else numbers.get(step.cause),
+                logged=truncate_list(list(map(describer.describe_report, reports)), MAX_EFFECTS),
             )
         )
     return tuple(described)
@@ -288,7 +292,10 @@ def _follow_causes(steps: Sequence[RecordedStep], last: int) -> Iterator[tuple[i
 
 
 def _completes_call(step: RecordedStep, call: Call) -> bool:
-    return any(type(e) is CompleteOp and e.op.index == call.invoke.index for e in step.effects)
+    return any(
+        type(effect) is CompleteOp and effect.op.index == call.invoke.index
+        for effect in step.effects
+    )
 
 
 def _observes_event(step: RecordedStep, event: Op) -> bool:
@@ -326,14 +333,16 @@ def _find_key_changes(
 
 def _find_restarts(steps: Sequence[RecordedStep], nodes: set[NodeId]) -> Iterator[tuple[int, str]]:
     """Yield `(step index, reason)` for each node's last restart and its preceding disk write."""
-    starts = {s.node: i for i, s in enumerate(steps) if s.kind == START and s.node in nodes}
+    starts = {
+        step.node: i for i, step in enumerate(steps) if step.kind == START and step.node in nodes
+    }
     for node, start in starts.items():
         if steps[start].changes:  # Only a restart changes an earlier state.
             yield start, "a restart"
-            writes = (i for i in range(start - 1, -1, -1) if _writes_to_disk(steps[i], node))
-            yield from (
-                (i, "the node's last disk write before the restart") for i in islice(writes, 1)
-            )
+            for i in reversed(range(start)):
+                if _writes_to_disk(steps[i], node):
+                    yield i, "the node's last disk write before the restart"
+                    break
 
 
 def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:
@@ -364,11 +373,15 @@ def _find_value_crossings(
                     is_relevant = number > 9 or name.rpartition(".")[2] in tokens
                     if is_relevant and min(old, new) < number <= max(old, new) < 10 * number:
                         crossings.setdefault((step.node, name, number), []).append(i)
-    reasons = {
-        i: f"{name} {'reaches' if steps[i].changes[name][1] >= number else 'falls below'} {number}"
-        for (_, name, number), indexes in reversed(crossings.items())
-        for i in (indexes if len(indexes) <= 3 else ())
-    }
+
+    reasons = {}
+    for (_, name, number), indexes in reversed(crossings.items()):
+        if len(indexes) > MAX_CROSSINGS:
+            continue
+        for i in indexes:
+            _, new = steps[i].changes[name]
+            verb = "reaches" if new >= number else "falls below"
+            reasons[i] = f"{name} {verb} {number}"
     for i in sorted(reasons, key=lambda i: (steps[i].node not in nodes, -i)):
         yield i, reasons[i]
 
@@ -384,10 +397,15 @@ def _find_rare_steps(
     """
     call_counts = count_function_calls(steps)
     uncovered = {
-        f for f, count in call_counts.items() if count <= max(RARE_FRACTION * len(steps), 2)
+        function
+        for function, count in call_counts.items()
+        if count <= max(RARE_FRACTION * len(steps), 2)
     }
-    uncovered -= {f for i in selected for f in steps[i].functions}
-    age = {i: (len(steps) - i) * (1 if s.node in nodes else 5) for i, s in enumerate(steps)}
+    uncovered -= {function for i in selected for function in steps[i].functions}
+    age = {
+        i: (len(steps) - i) * (1 if step.node in nodes else OTHER_NODE_AGE_FACTOR)
+        for i, step in enumerate(steps)
+    }
     for i in sorted(age, key=age.__getitem__):
         if uncovered.intersection(steps[i].functions) and _changes_state(steps[i]):
             uncovered -= set(steps[i].functions)
@@ -418,9 +436,10 @@ def _describe_effects(
             if copies and all(message.outcome is MessageOutcome.DROPPED for message in copies):
                 to += " (not received)"
             prefix = f"sends {format_value(effect.message)} to "
-            descriptions.append(
-                f"{descriptions.pop()}, {to}" if prefix == previous_prefix else prefix + to
-            )
+            if prefix == previous_prefix:
+                descriptions[-1] += f", {to}"
+            else:
+                descriptions.append(prefix + to)
             previous_prefix = prefix
             continue
         previous_prefix = ""

@@ -16,7 +16,9 @@ from weaklink.harness.base.errors import ErrorInfo, is_internal_name
 from weaklink.harness.contracts.findings import Finding, IdentityValue
 from weaklink.harness.store.signature import normalize_message
 
-_SIGINT, _SIGABRT = 2, 6  # Fixed by POSIX, so they also hold on remote hosts.
+# Fixed by POSIX, so they also hold on remote hosts.
+_SIGINT = 2
+_SIGABRT = 6
 
 
 def error_to_finding(error: ErrorInfo) -> Finding:
@@ -52,7 +54,7 @@ def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:
     if error.code == ErrorCode.INTERNAL_ERROR or is_internal_name(identity["function"]):
         del identity["function"], identity["output"]
     cause = find_crash_cause(fields)
-    if " " in cause:
+    if " " in cause:  # A panic message, rather than the name of an exception.
         cause = normalize_message(cause)
     elif is_internal_name(cause):
         cause = ""

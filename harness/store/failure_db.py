@@ -102,23 +102,32 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
                 if now - (campaign_stats.parse_datetime(failure.last) or now) > RETENTION_PERIOD:
                     del records[signature]
             write_json(results_dir / FAILURES_FILE, records)
-            triage = load_triage(results_dir)
-            needed = {group.run_dir for group in triage.groups}
-            needed |= {
-                (results_dir / example.plan).parent
-                for entry in records.values()
-                for example in entry.examples
-            }
-            commands = " ".join(group.reproduce for group in triage.groups)
-            existing = {run.directory for run in triage.runs}  # Paths in a tally are untrusted.
-            for path, stats in expired.items():
-                run_dirs = {
-                    results_dir / run_dir for run_dir in existing.intersection(stats.directories)
-                }
-                needed |= {run_dir for run_dir in run_dirs if run_dir.name in commands}
-                for run_dir in run_dirs - needed:
-                    delete_run_directory(run_dir)
-                if now - stats.ended > RETENTION_PERIOD and not run_dirs & needed:
-                    path.unlink()
+            _delete_expired_campaigns(results_dir, expired, records, now)
     except (OSError, UserError) as error:
         log_warning(f"old results cannot be deleted: {error}")
+
+
+def _delete_expired_campaigns(
+    results_dir: Path,
+    expired: dict[Path, campaign_stats.RunTally],
+    records: dict[str, FailureRecord],
+    now: datetime,
+) -> None:
+    """Delete the runs and tally files of `expired` campaigns that no known failure needs."""
+    triage = load_triage(results_dir)
+    needed = {group.run_dir for group in triage.groups}
+    needed |= {
+        (results_dir / example.plan).parent
+        for entry in records.values()
+        for example in entry.examples
+    }
+    commands = " ".join(group.reproduce for group in triage.groups)
+    existing = {run.directory for run in triage.runs}  # Paths in a tally are untrusted.
+
+    for path, stats in expired.items():
+        run_dirs = {results_dir / run_dir for run_dir in existing.intersection(stats.directories)}
+        needed |= {run_dir for run_dir in run_dirs if run_dir.name in commands}
+        for run_dir in run_dirs - needed:
+            delete_run_directory(run_dir)
+        if now - stats.ended > RETENTION_PERIOD and not run_dirs & needed:
+            path.unlink()

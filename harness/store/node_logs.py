@@ -87,7 +87,8 @@ def _timestamp_from_samples(
     """
     counts = [count for count, _ in samples]
     for index, text in enumerate(texts):
-        yield samples[min(bisect_right(counts, index), len(samples) - 1)][1], text
+        _, time = samples[min(bisect_right(counts, index), len(samples) - 1)]
+        yield time, text
 
 
 def _apply_live_prefixes(
@@ -155,10 +156,13 @@ class LogGrowthTracker:
         """Record the current size of each log that has grown."""
         for node, samples in self._samples.items():
             with suppress(OSError):
-                if (size := os.stat(self._log_paths[node]).st_size) < samples[-1][0]:
+                size = os.stat(self._log_paths[node]).st_size
+                last_size, _ = samples[-1]
+                if size < last_size:
                     self.truncated_nodes.add(node)
-                    del samples[1:]
-                if size > samples[-1][0]:
+                    del samples[1:]  # Keep only the initial sample, of the empty log.
+                    last_size = 0
+                if size > last_size:
                     samples.append((size, now))
 
     def save(self) -> dict[NodeId, int | None]:
@@ -180,8 +184,9 @@ class LogGrowthTracker:
                 for (start, _), (end, time) in pairwise(samples):
                     lines += log.count(b"\n", start, end)
                     line_samples.append((lines, time))
-                last_size = samples[-1][0]
-                counts[node] = lines + (log[last_size - 1 : last_size] not in (b"", b"\n"))
+                last_size, _ = samples[-1]
+                ends_within_line = log[last_size - 1 : last_size] not in (b"", b"\n")
+                counts[node] = lines + 1 if ends_within_line else lines
                 if line_samples:
                     write_atomic(path.with_name(LOG_TIMES_FILE), msgspec.json.encode(line_samples))
         return counts

@@ -24,9 +24,15 @@ from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.store.recording import MessageOutcome
 
-MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # The kinds of input.
+# The kinds of input.
+MESSAGE = "message"
+TIMER = "timer"
+START = "start"
+INVOKE = "invoke"
 
 MAX_ITEMS = 3  # How many items of a collection are shown.
+MAX_NESTING = 5  # How many levels of nested structs are shown.
+MAX_ALWAYS_RARE_CALLS = 9  # However short the run, a function with so few calls is listed.
 # Display limits, in characters.
 MAX_VALUE_WIDTH = 260
 MAX_STRING_WIDTH = 60
@@ -113,7 +119,7 @@ class ValueFormatter:
         >>> formatter.format({"b", "a"}), formatter.format(CollectionSize(2))
         ('{a, b}', '2 items')
         """
-        for depth in (5, 3, 2, 1):
+        for depth in (MAX_NESTING, 3, 2, 1):  # Show fewer levels until the text fits.
             if isinstance(value, Struct):
                 fields = self._format_fields(_list_fields(value), depth, brief)
                 text = f"{type(value).__name__}({fields})"
@@ -135,11 +141,12 @@ class ValueFormatter:
         contents_field = _find_contents_field(type(message))
         if isinstance(fields.get(contents_field), Struct):
             contents = fields.pop(contents_field)
-            inner = self._format_fields(_list_fields(contents), 5, brief=True)
-            text = f"{inner} in {name}({self._format_fields(fields, 5, brief=True)})".lstrip()
+            inner = self._format_fields(_list_fields(contents), MAX_NESTING, brief=True)
+            outer = self._format_fields(fields, MAX_NESTING, brief=True)
+            text = f"{inner} in {name}({outer})".lstrip()
             name = type(contents).__name__
         else:
-            text = self._format_fields(fields, 5, brief=True)
+            text = self._format_fields(fields, MAX_NESTING, brief=True)
         return name, _shorten(text, MAX_BRIEF_WIDTH)
 
     def format_state(self, fields: Mapping[str, object]) -> dict[str, str]:
@@ -265,7 +272,7 @@ class StepDescriber:
     def list_functions(self, step: RecordedStep, limit: int, fraction: float) -> tuple[str, ...]:
         """List up to `limit` functions of a step that ran in at most `fraction` of all steps."""
         rarest = sorted(step.functions, key=self._call_counts.__getitem__)[:limit]
-        max_calls = max(fraction * self._step_count, 9)
+        max_calls = max(fraction * self._step_count, MAX_ALWAYS_RARE_CALLS)
         return tuple(
             name
             for name in step.functions

@@ -98,6 +98,7 @@ def build_recording(
         if size <= MAX_RECORDING_BYTES or not max_steps:
             return recording
         step_count = min(max_steps, len(recording.steps))
+        # Aim slightly below the limit, so that one more attempt is usually enough.
         max_steps = int(0.97 * step_count * MAX_RECORDING_BYTES / size)
 
 
@@ -153,13 +154,13 @@ class _RecordingBuilder:
                 "node started, or reported its role or the members."
             )
         return Recording(
-            tuple(raw.nodes),
-            tuple(windows),
-            tuple(self._describe_step(index, inputs.get(index)) for index in new_indices),
-            tuple(self._describe_message(message, new_indices) for message in messages),
-            tuple(_select_states(raw.states, windows, new_indices)),
-            tuple(map(self._formatter.redact, notes)),
-            tuple(
+            nodes=tuple(raw.nodes),
+            windows=tuple(windows),
+            steps=tuple(self._describe_step(index, inputs.get(index)) for index in new_indices),
+            messages=tuple(self._describe_message(message, new_indices) for message in messages),
+            states=tuple(_select_states(raw.states, windows, new_indices)),
+            notes=tuple(map(self._formatter.redact, notes)),
+            stops=tuple(
                 (state.time, state.node)
                 for state in raw.states
                 if not state.fields and state.step is None and is_in_windows(state.time, windows)
@@ -173,7 +174,8 @@ class _RecordingBuilder:
         return intersect_windows(self._focus.fit_windows(fits), self._raw.windows)
 
     def _find_steps(self, window: TimeWindow) -> range:
-        return range(bisect_left(self._times, window[0]), bisect_right(self._times, window[1]))
+        start, end = window
+        return range(bisect_left(self._times, start), bisect_right(self._times, end))
 
     def _describe_message(
         self, message: RecordedMessage, new_indices: Mapping[int, int]

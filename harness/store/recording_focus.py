@@ -55,6 +55,7 @@ class RecordingFocus(Struct, frozen=True):
             max_lookback: The largest lookback to try.
         """
         lookbacks = range(0, max_lookback + US, US)
+        # Binary search for the number of lookbacks that fit.
         count = bisect_left(lookbacks, True, key=lambda time: not fits(self._list_windows(time)))
         return self._list_windows(lookbacks[count - 1]) if count else []
 

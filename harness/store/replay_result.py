@@ -101,4 +101,6 @@ def find_first_difference(
 def _excerpt(line: str, start: int) -> str:
     """Return a short part of `line` from index `start`, with "..." where text was cut."""
     end = start + MAX_EXCERPT_CHARS
-    return sanitize_line(f"{'...' * (start > 0)}{line[start:end]}{'...' * (end < len(line))}")
+    prefix = "..." if start > 0 else ""
+    suffix = "..." if end < len(line) else ""
+    return sanitize_line(f"{prefix}{line[start:end]}{suffix}")

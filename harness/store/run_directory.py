@@ -431,7 +431,7 @@ def recover_run_result(
     Looks for a run of `plan_name` with this `command` that started at or after `since`. Returns
     None if no such run has saved its results.
     """
-    for run_dir in (results_dir / plan_name).glob("2*"):
+    for run_dir in (results_dir / plan_name).glob("2*"):  # Their names start with the year.
         if run_dir.name >= format_directory_name(since):
             with suppress(UserError, msgspec.MsgspecError):
                 saved = load_results(run_dir)
@@ -485,7 +485,8 @@ def delete_run_directory(path: Path) -> None:
     import shutil
 
     shutil.rmtree(path)
-    for link in (path.parent / "latest", *(path.parent.parent / n for n in ("latest", "current"))):
+    results_dir = path.parent.parent
+    for link in (path.parent / "latest", results_dir / "latest", results_dir / "current"):
         if link.is_symlink() and not link.exists() and _is_run_link(link):
             link.unlink(missing_ok=True)
     with suppress(OSError):  # The plan has other runs.

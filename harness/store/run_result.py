@@ -236,8 +236,10 @@ def _get_findings(result: CheckResult) -> tuple[Finding, ...]:
     if result.verdict != Verdict.UNKNOWN:
         return result.findings
     return tuple(
-        replace(it, remedy=it.remedy or _ERROR_REMEDY) if it.code in _ERROR_CODES else it
-        for it in result.findings
+        replace(finding, remedy=finding.remedy or _ERROR_REMEDY)
+        if finding.code in _ERROR_CODES
+        else finding
+        for finding in result.findings
     )
 
 
@@ -256,7 +258,8 @@ def failure_signatures(outcomes: Mapping[str, CheckOutcome]) -> tuple[FailureSig
             )
         else:
             signatures += [
-                FailureSignature.from_finding(name, outcome.verdict, f) for f in outcome.findings
+                FailureSignature.from_finding(name, outcome.verdict, finding)
+                for finding in outcome.findings
             ]
     return tuple(dict.fromkeys(signatures))
 
@@ -385,6 +388,7 @@ def primary_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOut
     unexpected = select_new_failures(unexpected) or unexpected
     if "invariants" in unexpected and unexpected["invariants"].verdict == Verdict.INVALID:
         return {"invariants": unexpected["invariants"]}
-    return {
+    definite = {
         name: outcome for name, outcome in unexpected.items() if outcome.verdict != Verdict.UNKNOWN
-    } or unexpected
+    }
+    return definite or unexpected

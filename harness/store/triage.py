@@ -28,7 +28,10 @@ from weaklink.harness.store.run_directory import (
 
 FAILURES_FILE = "failures.json"
 
-NEW, REGRESSED, ONGOING = "new", "regressed", "ongoing"  # Seen in the latest session.
+# The first three states are those of a failure that was seen in the latest session.
+NEW = "new"
+REGRESSED = "regressed"
+ONGOING = "ongoing"
 NOT_SEEN = "not seen"
 NOT_RUN = "not run"
 RESOLVED = "resolved"
@@ -170,14 +173,14 @@ def load_triage(
     """
     with gc_paused():
         runs = campaign_stats.load_run_summaries(results_dir)
-    campaigns = [
-        *campaign_stats.load_tallies(results_dir).values(),
-        *([unsaved] if unsaved else []),
-    ]
+    campaigns = list(campaign_stats.load_tallies(results_dir).values())
+    if unsaved:
+        campaigns.append(unsaved)
     tallies = campaign_stats.group_into_sessions(campaigns, runs)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
         records = safe_read_json(results_dir / FAILURES_FILE, dict[str, FailureRecord])
+
     run_dirs = {run.directory: results_dir / run.directory for run in runs if run.exit_code}
     signatures = {signature for session in tallies for signature in session.failures}
     groups = [
@@ -186,27 +189,27 @@ def load_triage(
         )
         for signature in signatures
     ]
-    groups = [
-        group
-        for group in groups
-        if tallies[-1].ended - group.last_seen < RETENTION_PERIOD
-        and any(
-            status.state != RESOLVED for status in group.statuses[-RESOLVED_DISPLAY_SESSIONS - 1 :]
-        )
-    ]
+    groups = [group for group in groups if _is_still_listed(group, tallies[-1].ended)]
     groups.sort(
-        key=lambda g: (
-            TRIAGE_STATES.index(g.state),
-            g.exit_code != EXIT_FAILED,
-            -g.runs,
-            g.signature,
+        key=lambda group: (
+            TRIAGE_STATES.index(group.state),
+            group.exit_code != EXIT_FAILED,
+            -group.runs,
+            group.signature,
         )
     )
+
     uncovered = find_uncovered_assertions(tallies[-1].assertion_coverage) if tallies else {}
     gaps = tallies[-1].search_gaps if tallies else {}
     return TriageReport(
         tuple(groups), tuple(map(_summarize_session, tallies)), tuple(runs), uncovered, gaps
     )
+
+
+def _is_still_listed(group: FailureGroup, now: datetime) -> bool:
+    recent_statuses = group.statuses[-RESOLVED_DISPLAY_SESSIONS - 1 :]
+    is_long_resolved = all(status.state == RESOLVED for status in recent_statuses)
+    return now - group.last_seen < RETENTION_PERIOD and not is_long_resolved
 
 
 def format_day_and_time(time: datetime) -> str:
@@ -250,10 +253,12 @@ class _FailureTracker:
             state = {"": NEW, ACCEPTED: NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
             self.state = ACCEPTED if stats.accepted_reason else state
             return SessionStatus(self.state, stats.runs)
+
         passed = {config: session.passed.get(config, 0) for config in self.failed}
         self.passed_since.update(passed)
+        retries_passed = all(exit_code == EXIT_OK for exit_code in retried)
         if self.state == RESOLVED or (
-            self.expected_occurrences() >= MIN_EXPECTED_OCCURRENCES and not any(retried)
+            self.expected_occurrences() >= MIN_EXPECTED_OCCURRENCES and retries_passed
         ):
             self.state = RESOLVED
         else:
@@ -267,8 +272,8 @@ class _FailureTracker:
         the failure was last seen. A high estimate suggests that the bug is fixed.
         """
         return sum(
-            _expected_failures(n, self.passed[config], self.passed_since[config])
-            for config, n in self.failed.items()
+            _expected_failures(failed, self.passed[config], self.passed_since[config])
+            for config, failed in self.failed.items()
         )
 
 
@@ -296,6 +301,7 @@ def _build_failure_group(
         tracker.add_session(session) for session in tallies[start:]
     ]
     runs = max(record.count, sum(stats.runs for stats in sightings))  # Old tallies get deleted.
+
     example = next(
         (stats for stats in sightings[::-1] if stats.directory in run_dirs), sightings[-1]
     )
@@ -342,7 +348,8 @@ def _explain_state(
     retried = session.retried.get(tracker.signature, [])
     if tracker.state == ACCEPTED:
         return [f"Seen in {pluralize(stats.runs, 'run')}."]
-    is_fixed = bool(retried) and not any(retried)
+    is_fixed = bool(retried) and all(exit_code == EXIT_OK for exit_code in retried)
+
     if tracker.state in (NEW, REGRESSED, ONGOING):
         sentences = [
             f"Seen in {pluralize(stats.runs, 'run')}, first on {format_day_and_time(first_seen)}."
@@ -369,6 +376,7 @@ def _explain_state(
                 "a different bug."
             )
         return sentences
+
     sentences = [f"Seen in {pluralize(runs, 'run')}, last on {format_day_and_time(stats.last)}."]
     if tracker.state == NOT_RUN:
         was_run = any(config in session.passed for config in tracker.failed)
@@ -408,17 +416,19 @@ def _format_newly_failing_plans(
     `sightings` has the failure's statistics from each test session that showed it. `tallies` has
     the run counts of all sessions. Both are ordered oldest first.
     """
-    *before, stats = sightings
-    *earlier, last = tallies
-    return ", ".join(
-        config.partition(" ")[0]
-        for config, failed in stats.configurations.items()
-        if before and not any(config in other.configurations for other in before)
-        if _expected_failures(
-            failed, last.passed.get(config, 0), sum(n.passed.get(config, 0) for n in earlier)
-        )
-        >= MIN_EXPECTED_OCCURRENCES
-    )
+    *earlier_sightings, latest_sighting = sightings
+    *earlier_sessions, latest_session = tallies
+    if not earlier_sightings:
+        return ""
+    plans = []
+    for config, failed in latest_sighting.configurations.items():
+        if any(config in sighting.configurations for sighting in earlier_sightings):
+            continue
+        passed = latest_session.passed.get(config, 0)
+        passed_earlier = sum(session.passed.get(config, 0) for session in earlier_sessions)
+        if _expected_failures(failed, passed, passed_earlier) >= MIN_EXPECTED_OCCURRENCES:
+            plans.append(config.partition(" ")[0])
+    return ", ".join(plans)
 
 
 def _expected_failures(failed: int, passed: int, runs: int) -> float:
@@ -431,11 +441,12 @@ def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: st
     `saved_command` is untrusted, so it is used only if it is a plain Weaklink invocation. Otherwise
     the result replays `run_dir`.
     """
-    with suppress(ValueError):
-        if (match := _WEAKLINK_COMMAND.fullmatch(saved_command)) and shlex.join(
-            shlex.split(match[2])
-        ) == match[2]:
-            return f"{match[1]}{shlex.quote(executable)}{match[3]}"
+    if match := _WEAKLINK_COMMAND.fullmatch(saved_command):
+        variables, command, arguments = match.groups()
+        with suppress(ValueError):
+            is_only_quoted_words = shlex.join(shlex.split(command)) == command
+            if is_only_quoted_words:
+                return f"{variables}{shlex.quote(executable)}{arguments}"
     return shlex.join([executable, "replay", str(run_dir)]) if run_dir else ""
 
 

@@ -128,5 +128,8 @@ def test_report_before_a_fatal_signal_does_not_identify_the_crash() -> None:
 
 
 def test_summary_gives_each_hint_once_after_the_errors() -> None:
-    errors = [ErrorInfo("node-crashed", it, {"hint": "Restart it"}) for it in ("first", "second")]
+    errors = [
+        ErrorInfo("node-crashed", message, {"hint": "Restart it"})
+        for message in ("first", "second")
+    ]
     assert summarize_errors(errors) == "first; second\nRestart it"

@@ -16,7 +16,8 @@ from weaklink.harness.store.run_directory import FORMAT_VERSION, format_director
 from weaklink.harness.store.triage import FAILURES_FILE, FailureGroup, load_triage
 
 START = datetime(2027, 1, 4, 23, 30, tzinfo=UTC)
-LOST, STALE = "kv: set: # elements are lost", "kv: linearizable: read returned #"
+LOST = "kv: set: # elements are lost"
+STALE = "kv: linearizable: read returned #"
 PASS = ""
 
 
