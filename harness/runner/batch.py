@@ -28,11 +28,12 @@ def list_runs(built: Sequence[BuiltPlan]) -> list[Plan | BuiltPlan]:
 
     The first run of each plan uses the components that were built to validate it.
     """
-    return [
-        replace(entry.plan, seed=entry.plan.seed + n) if n else entry
-        for entry in built
-        for n in range(entry.plan.test_count)
-    ]
+    runs: list[Plan | BuiltPlan] = []
+    for built_plan in built:
+        plan = built_plan.plan
+        runs.append(built_plan)
+        runs += [replace(plan, seed=plan.seed + offset) for offset in range(1, plan.test_count)]
+    return runs
 
 
 def run_with_overrides(

@@ -48,10 +48,14 @@ def derive_compose_plan(
             f"`weaklink sweep {path} -- pytest tests/e2e`. To use a browser instead, add "
             "--interactive"
         )
-    changes = [it for it in overrides if isinstance(it, str)]
-    entry = dict(it.partition("=")[::2] for it in changes).get("workload.service") or entry
+    changes = [change for change in overrides if isinstance(change, str)]
+    assignments = {key: value for key, _, value in (change.partition("=") for change in changes)}
+    entry = assignments.get("workload.service") or entry
     # A sweep restarts the services that exit.
-    changes = ["system.restart=always", *(it for it in changes if it.startswith("system."))]
+    changes = [
+        "system.restart=always",
+        *(change for change in changes if change.startswith("system.")),
+    ]
     draft = _observe_and_draft(_list_files(path, command), (), changes, entry, command)
     if notes := [*draft.notes, *draft.describe_variables()]:
         remedy = f"To change this, sweep the plan that `weaklink init {path}` writes."

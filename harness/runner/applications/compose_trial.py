@@ -66,7 +66,8 @@ def _observe_in_worker(entry: str, plan: Plan) -> dict[str, ObservedService]:
         concurrency=0,
     )
     with tempfile.TemporaryDirectory(prefix="weaklink-") as results, temporary_event_loop() as loop:
-        (directory := Path(results, "trial")).mkdir()
+        directory = Path(results, "trial")
+        directory.mkdir()
         try:
             return loop.run_until_complete(_observe(config, directory, entry))
         except InfrastructureError as error:
@@ -110,8 +111,10 @@ class _ProjectInspector:
         found = await asyncio.gather(*map(self._inspect_service, self._nodes))
         services = dict(zip(self._nodes, found, strict=True))
         return {
-            name: replace(it, protocol="", login={}) if self._is_proxy(name, services) else it
-            for name, it in services.items()
+            name: replace(service, protocol="", login={})
+            if self._is_proxy(name, services)
+            else service
+            for name, service in services.items()
         }
 
     def _is_proxy(self, name: str, services: Mapping[str, ObservedService]) -> bool:
@@ -133,42 +136,47 @@ class _ProjectInspector:
             return ObservedService(has_exited=True)
         declared = list(self._project.ports[node].values())
         listening = await self._network.list_open_ports(node)
-        ports = [it for it in declared if it in listening]
-        ports += sorted(it for it in listening - set(declared) if it < FIRST_EPHEMERAL_PORT)
+        ports = [port for port in declared if port in listening]
+        ports += sorted(port for port in listening - set(declared) if port < FIRST_EPHEMERAL_PORT)
         if not ports:
             return ObservedService()
-        addresses = (self._network.open_direct_relay(node, it) for it in ports)
+
+        addresses = (self._network.open_direct_relay(node, port) for port in ports)
         protocols = dict(
             zip(ports, await asyncio.gather(*map(identify_protocol, addresses)), strict=True)
         )
         stock = find_endpoint(self._model.services[name], self._model)
         if stock.server not in ("", *DATABASE_PROTOCOLS) and stock.ports[0] in protocols:
             return ObservedService(port=stock.ports[0], protocol=stock.server)  # No handshake.
+
         preferred = (*DATABASE_PROTOCOLS, *HTTP_PROTOCOLS, "")
-        port = min(ports, key=lambda it: preferred.index(protocols[it]))
+        port = min(ports, key=lambda port: preferred.index(protocols[port]))
         protocol = protocols[port]
         login = (
             await self._find_login(name, port, protocol) if protocol in DATABASE_PROTOCOLS else {}
         )
-        http_ports = {port: it for port, it in protocols.items() if it in HTTP_PROTOCOLS}
+        http_ports = {port: protocols[port] for port in ports if protocols[port] in HTTP_PROTOCOLS}
         return ObservedService(port=port, protocol=protocol, login=login, http_ports=http_ports)
 
     async def _find_login(self, name: str, port: int, protocol: str) -> Mapping[str, Any] | None:
         address, relay_port = self._network.open_direct_relay(self._nodes[name], port)
-        environments = {k: await self._cluster.read_environment(v) for k, v in self._nodes.items()}
+        environments = {
+            service: await self._cluster.read_environment(node)
+            for service, node in self._nodes.items()
+        }
         candidates: dict[str, Mapping[str, Any]] = {}
         for url, keys in self._list_candidates(name, protocol, environments):
             candidates.setdefault(url.format(address=address, client=relay_port), keys)
-        limited = []
+        with_limited_access = []
         try:
             for url, keys in candidates.items():
                 if reader := await _try_login(url):
                     if not reader.problems:
                         return keys
-                    limited.append(keys)
+                    with_limited_access.append(keys)
         except ImportError:  # A sweep reports the missing client library.
             return {}
-        return limited[0] if limited else None
+        return with_limited_access[0] if with_limited_access else None
 
     def _list_candidates(
         self, name: str, protocol: str, environments: Mapping[str, Mapping[str, str]]
@@ -186,13 +194,19 @@ class _ProjectInspector:
             return find_endpoint({**service, "environment": variables}, model, protocol, login).url
 
         yield get_url({}), {}
-        in_image = {k: v for k, v in environments[name].items() if k not in written}
+
+        # Add the image's variables that affect the URL.
+        in_image = {key: value for key, value in environments[name].items() if key not in written}
         needed = {
-            k: v for k, v in in_image.items() if get_url(in_image | {k: ""}) != get_url(in_image)
+            key: value
+            for key, value in in_image.items()
+            if get_url(in_image | {key: ""}) != get_url(in_image)
         }
         yield get_url(needed), {"environment": needed}
+
+        # Try the logins in the project's files, this service's first, and then those in containers.
         in_files = find_project_logins(model)
-        for source in sorted(in_files, key=lambda it: not it.startswith(f"{name}.")):
+        for source in sorted(in_files, key=lambda source: not source.startswith(f"{name}.")):
             yield get_url({}, in_files[source]), {"login": source}
         for other, variables in environments.items():
             for variable, login in list_logins(variables):

@@ -7,6 +7,7 @@ responses as events, so each belongs to the operation or evaluation that complet
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum
 from pathlib import Path
 
 from msgspec import UNSET, Struct
@@ -108,8 +109,10 @@ def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep
     A violated property is not listed, because it may have found a bug in the system. After a
     failed check, such as a node's crash, nothing is listed: correct requests may have failed too.
     """
-    has_success = any(it.kind == "operation" and it.outcome == "ok" for it in steps)
-    if not has_success or any(it.kind == "check" and it.outcome == Verdict.INVALID for it in steps):
+    has_success = any(step.kind == "operation" and step.outcome == "ok" for step in steps)
+    if not has_success or any(
+        step.kind == "check" and step.outcome == Verdict.INVALID for step in steps
+    ):
         return
     remaining = list(steps)
     while cause := next(filter(_needs_correction, remaining), None):
@@ -118,7 +121,9 @@ def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep
             remaining.remove(step)
             if step.kind == "operation":
                 group += [
-                    it for it in remaining if step.name in it.dependencies and it not in group
+                    other
+                    for other in remaining
+                    if step.name in other.dependencies and other not in group
                 ]
         yield group
 
@@ -173,6 +178,7 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
         except InfrastructureError as error:
             ending = DriverResult({}, infrastructure_errors=[describe_exception(error)])
         log_tails = _read_log_tails(directory)
+
     errors = ending.infrastructure_errors
     redacted = list(map(secrets.redact_op, events))
     steps = list(_list_steps(built, redacted, is_complete=not errors))
@@ -180,7 +186,9 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
         steps = list(_apply_checkers(built, redacted, steps))
         steps += _list_gaps(plan, secrets.redact(ending.gaps))
     dependencies = _find_dependencies(built)
-    steps = [replace(it, dependencies=dependencies.get((it.kind, it.name), ())) for it in steps]
+    steps = [
+        replace(step, dependencies=dependencies.get((step.kind, step.name), ())) for step in steps
+    ]
     steps += [
         SmokeStep("check", "node-crashes", Verdict.INVALID, False, secrets.redact(crash.message))
         for crash in ending.node_failures
@@ -201,7 +209,10 @@ class _OneAtATime(Struct, frozen=True):
         if ctx.free != ctx.all:
             return gen.PENDING, self
         step = self.inner.op(ctx)
-        return (step[0], _OneAtATime(step[1])) if step else None
+        if step is None:
+            return None
+        op, successor = step
+        return op, _OneAtATime(successor)
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Pass a history event to `inner`."""
@@ -216,7 +227,9 @@ def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
 
     def has_seen_enough() -> bool:
         completions = [op for op in events if op.is_client and op.type != INVOKE]
-        worked = {op.f for op in completions if _rank_completion(op) == 2}
+        worked = {
+            op.f for op in completions if _rank_completion(op) is _CompletionRank.OK_WITH_VALUE
+        }
         return len(completions) >= MAX_RANDOM_OPS or names <= worked
 
     main = gen.stoppable(has_seen_enough, gen.delay(RANDOM_OPS_INTERVAL, workload.generator))
@@ -226,19 +239,29 @@ def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
     return gen.clients(_OneAtATime(gen.phases(*stages)))
 
 
-def _rank_completion(op: Op) -> int:
-    """Return 2 for a success with a value, 1 for any other success, and 0 for a failure."""
-    return (op.type == OK) + (op.type == OK and op.value not in (None, []))
+class _CompletionRank(IntEnum):
+    """How well a completion shows that its operation works."""
+
+    FAILED = 0
+    OK_WITHOUT_VALUE = 1
+    OK_WITH_VALUE = 2
+
+
+def _rank_completion(op: Op) -> _CompletionRank:
+    if op.type != OK:
+        return _CompletionRank.FAILED
+    if op.value in (None, []):
+        return _CompletionRank.OK_WITHOUT_VALUE
+    return _CompletionRank.OK_WITH_VALUE
 
 
 def _list_steps(
     built: BuiltPlan, events: Sequence[Op], *, is_complete: bool
 ) -> Iterator[SmokeStep]:
     """Yield the steps that the events of a smoke run show. Each operation appears once."""
-    workload = built.workload
-    names = sorted(workload.workload_operations or workload.required_operations)
-    declared = list_declared_operations(built, names)
-    operations: dict[str, tuple[int, SmokeStep]] = {}
+    declared = list_declared_operations(built, built.operation_names)
+    operations: dict[str, SmokeStep] = {}
+    ranks: dict[str, _CompletionRank] = {}
     properties: dict[str, SmokeStep] = {}
     for op, trace in _attach_traces(events):
         if op.f == SMOKE_RESULT_F and not op.is_client:
@@ -250,17 +273,19 @@ def _list_steps(
             continue
         rank = _rank_completion(op)
         earlier = operations.get(op.f)
-        if earlier and earlier[1].detail.startswith("not-sent"):  # It waited for the login.
-            trace = (*earlier[1].trace, *trace)
-        elif earlier and (earlier[0] > rank or earlier[0] == rank > 0):
-            continue
+        if earlier and earlier.detail.startswith("not-sent"):  # It waited for the login.
+            trace = (*earlier.trace, *trace)
+        elif earlier and ranks[op.f] is not _CompletionRank.FAILED and ranks[op.f] >= rank:
+            continue  # Show the first of the best successes, or else the last failure.
         is_optional = op.f in declared and declared[op.f].min_ok_ops == 0
         is_ok = (op.type == OK and not op.error) or (op.type == FAIL and is_optional)
         detail = _describe_error(op.error)
         step = SmokeStep("operation", op.f, op.type, is_ok, detail, op.value, trace)
         operations.pop(op.f, None)
-        operations[op.f] = rank, step
-    yield from (step for _, step in operations.values())
+        operations[op.f] = step
+        ranks[op.f] = rank
+    yield from operations.values()
+
     if not is_complete:
         if trace := _find_unfinished_trace(events):
             yield SmokeStep("requests", "before the error", "aborted", False, trace=trace)
@@ -278,9 +303,8 @@ def _apply_checkers(
     built: BuiltPlan, events: Sequence[Op], steps: Sequence[SmokeStep]
 ) -> Iterator[SmokeStep]:
     """Yield `steps` with the questions that the checkers of a full run ask, and further checks."""
-    history = History(
-        [replace(op, index=i) for i, op in enumerate(e for e in events if not _is_smoke_event(e))]
-    )
+    ops = [event for event in events if not _is_smoke_event(event)]
+    history = History([replace(op, index=index) for index, op in enumerate(ops)])
     evaluated = {step.name for step in steps if step.kind == "property"}
     properties = [prop.name for prop in built.properties if prop.name not in evaluated]
     checks = list(built.workload.checkers)
@@ -289,6 +313,7 @@ def _apply_checkers(
     checkers = build_checkers(built, reports_state=False)
     selected = {name: checkers[name] for name in (*checks, *properties) if name in checkers}
     results = CheckSuite(selected, history).results
+
     # One operation of each type says nothing about thresholds, or about a built-in workload.
     questions = [
         (name, finding)
@@ -297,7 +322,10 @@ def _apply_checkers(
         for finding in result.findings
         if finding.code != FindingCode.TOO_FEW_OPERATIONS
     ]
-    by_operation = {it.identity.get("operation"): it for _, it in reversed(questions)}
+    by_operation = {
+        finding.identity.get("operation"): finding for _, finding in reversed(questions)
+    }
+
     for step in steps:
         question = by_operation.get(step.name) if step.kind == "operation" else None
         yield replace(step, is_ok=False, remedy=question.remedy) if question else step
@@ -321,10 +349,9 @@ def _list_gaps(plan: Plan, gaps: Iterable[Gap]) -> Iterator[SmokeStep]:
 
 def _find_dependencies(built: BuiltPlan) -> dict[tuple[str, str], tuple[str, ...]]:
     """Return the operations whose values each step uses, by the step's kind and name."""
-    names = sorted(built.workload.workload_operations or built.workload.required_operations)
     dependencies = {
         ("operation", name): tuple(sorted(operation.dependencies))
-        for name, operation in list_declared_operations(built, names).items()
+        for name, operation in list_declared_operations(built, built.operation_names).items()
     }
     for prop in built.properties:
         if isinstance(prop, QueryProperty) and (name := prop.for_each or prop.counted_operation):
@@ -361,7 +388,9 @@ def _find_unfinished_trace(events: Sequence[Op]) -> tuple[str, ...]:
 
 
 def _describe_error(error: object) -> str:
-    parts = error if isinstance(error, (list, tuple)) else [] if error is UNSET else [error]
+    if error is UNSET:
+        return ""
+    parts = error if isinstance(error, (list, tuple)) else [error]
     return ": ".join(filter(None, map(str, parts)))
 
 

@@ -111,8 +111,8 @@ def validate_for_sweep(parsed: ParsedPlan) -> Plan:
     if parsed.plan is None:
         hint = "; to send the requests with a command, add `-- COMMAND` to the arguments"
         parsed.issues[:] = [
-            it._replace(message=it.message + hint) if it.path == "workload" else it
-            for it in parsed.issues
+            issue._replace(message=issue.message + hint) if issue.path == "workload" else issue
+            for issue in parsed.issues
         ]
     return _build_parsed(parsed, imports_plugins=True).plan
 

@@ -32,8 +32,6 @@ from weaklink.harness.runner.building.fault_kinds import iter_known_faults
 
 def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     """Yield an error for each driver or fault that an external program or database cannot use."""
-    name = system.name
-    disk_backend = plan.driver_options.get("disk_backend")
     if isinstance(system, SupportsContainers):
         yield from _check_containers(plan)
     elif plan.has_command and plan.driver.deterministic:
@@ -50,14 +48,23 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
             supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
             message = f"{first_unsupported!r} cannot be simulated ({supported}): use `driver: live`"
             yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+
     stubs = [
-        it for it in all_node_ids(system) if isinstance(system.service_of(it), SupportsStubCalls)
+        node
+        for node in all_node_ids(system)
+        if isinstance(system.service_of(node), SupportsStubCalls)
     ]
     if stubs and not isinstance(plan.hosts, str):
         message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     if plan.tracks_steps:
         yield from _check_steps(plan, system)
+    yield from _check_faults(plan, system)
+
+
+def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
+    name = system.name
+    disk_backend = plan.driver_options.get("disk_backend")
     for path, fault, kind in iter_known_faults(plan):
         if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
             message = f"the clock of {name!r} cannot be moved: {reason}"
@@ -102,7 +109,9 @@ def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     names = list(system.services or all_node_ids(system))
     for path, fault, kind in iter_known_faults(plan):
-        for key, special in (("sender", CLIENTS), ("receiver", DISK)) if kind == "step" else ():
+        if kind != "step":
+            continue
+        for key, special in (("sender", CLIENTS), ("receiver", DISK)):
             name = fault.options.get(key, special)
             if name not in (*names, special):
                 message = f"there is no service {name!r}: {suggest_spelling(str(name), names)}"
@@ -119,6 +128,8 @@ def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
         return "work only on this machine: use `hosts: local`"
     if plan.driver_options.get("network_backend") == "nft":
         return "`network_backend: nft` disables"
-    if any(f.options.get("duplicate") or f.options.get("reorder") for f in plan.nemesis):
+    if any(
+        fault.options.get("duplicate") or fault.options.get("reorder") for fault in plan.nemesis
+    ):
         return "cannot duplicate or reorder packets, as another fault of the plan requires"
     return ""

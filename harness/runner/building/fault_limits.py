@@ -69,8 +69,9 @@ def _destroys_too_much(fault: ComponentSpec, system: System | None) -> bool:
     small_targets = {*_MINORITY_TARGETS, *system.nodes, "head", "middle", "tail"}
     if not (limit.replicas_only and system.managers):
         small_targets |= {*system.roles, *system.managers, TRIGGER_NODE}
+    max_minority = max(1, (len(system.nodes) - 1) // 2)
     for alternative in target.list_alternatives(target.get_targets(fault.options)):
         names = alternative if isinstance(alternative, list) else [alternative]
-        if not small_targets.issuperset(names) or len(names) > max(1, (len(system.nodes) - 1) // 2):
+        if not small_targets.issuperset(names) or len(names) > max_minority:
             return True
     return False

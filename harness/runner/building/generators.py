@@ -42,12 +42,17 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     are abandoned if the system serves none of them.
     """
     plan = built.plan
-    limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
+    recovery_limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
     # This timeout is reached only if the system does not recover.
-    timeout = SERVICE_TIMEOUT if plan.recovery_time is None else limit + 2 * MIN_RECOVERY_TIME
+    timeout = (
+        SERVICE_TIMEOUT if plan.recovery_time is None else recovery_limit + 2 * MIN_RECOVERY_TIME
+    )
     if plan.recovery_time is None and awaits_late_recovery(plan):
-        is_simulated = plan.driver.deterministic
-        timeout = timeout + SIMULATED_MAX_DELAY if is_simulated else LIVE_LASTING_FAULT_WATCH
+        if plan.driver.deterministic:
+            timeout += SIMULATED_MAX_DELAY
+        else:
+            timeout = LIVE_LASTING_FAULT_WATCH
+
     ops, final_reads = _client_generators(plan, built.workload, timeout)
     max_events = get_max_events(plan, built.system)
     if max_events and final_reads is not None:
@@ -78,7 +83,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
             stoppable(ops),
             nemesis,
             timeout,
-            RecoveryWatcher(placement, limit, depth),
+            RecoveryWatcher(placement, recovery_limit, depth),
             is_served=is_served,
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
         )
@@ -88,18 +93,24 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         main = main_phase(gen.time_limit(plan.time_limit, both))
         # Wait only for the clients: a pending fault may need another one to heal first.
         healing = [gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)]
+
     if plan.pinned_clients:
-        first_writer = plan.concurrency - plan.pinned_clients.writers
-        first_reader = first_writer - plan.pinned_clients.readers
-        reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
-        if built.python:
-            reads |= {
-                operation.name for operation in built.python.operations if operation.read_only
-            }
-        is_read_op = (lambda op: op.f in reads) if plan.has_custom_operations else is_read
-        threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
-        main = gen.with_pinned_clients(main, *threads, built.nodes, is_read_op)
+        main = _pin_clients(built, main)
     return gen.concat(main, *healing, gen.phases(*map(stoppable, final)))
+
+
+def _pin_clients(built: BuiltPlan, main: Any) -> Any:
+    """Make the last clients of the generator `main` the plan's pinned readers and writers."""
+    plan = built.plan
+    first_writer = plan.concurrency - plan.pinned_clients.writers
+    first_reader = first_writer - plan.pinned_clients.readers
+    reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
+    if built.python:
+        reads |= {operation.name for operation in built.python.operations if operation.read_only}
+    is_read_op = (lambda op: op.f in reads) if plan.has_custom_operations else is_read
+    readers = range(first_reader, first_writer)
+    writers = range(first_writer, plan.concurrency)
+    return gen.with_pinned_clients(main, readers, writers, built.nodes, is_read_op)
 
 
 def _choose_sample_depth(plan: Plan) -> SampleDepth:

@@ -23,8 +23,8 @@ def _list_step_faults(plan: Plan) -> list[Mapping[str, Any]]:
 def has_lasting_faults(plan: Plan) -> bool:
     """Return whether a plan has a lasting effect, or an error that stays with its connection."""
     effects = [effect for effect in StepEffect if effect.is_lasting]
-    steps = _list_step_faults(plan)
-    return any(it.get("effect") in effects for it in steps) or has_connection_errors(plan)
+    faults = _list_step_faults(plan)
+    return any(fault.get("effect") in effects for fault in faults) or has_connection_errors(plan)
 
 
 def awaits_late_recovery(plan: Plan) -> bool:
@@ -38,7 +38,7 @@ def awaits_late_recovery(plan: Plan) -> bool:
 
 def has_connection_errors(plan: Plan) -> bool:
     """Return whether a plan injects an error that stays with its connection."""
-    if not (steps := _list_step_faults(plan)):
+    if not (faults := _list_step_faults(plan)):
         return False
     from weaklink.harness.protocols.decoder import ErrorScope
     from weaklink.harness.protocols.registry import DECODERS
@@ -49,4 +49,4 @@ def has_connection_errors(plan: Plan) -> bool:
         for name, scope in decoder.errors.items()
         if scope is ErrorScope.CONNECTION
     ]
-    return any(it.get("error") in errors for it in steps)
+    return any(fault.get("error") in errors for fault in faults)

@@ -147,8 +147,10 @@ class ResolvedPlan:
         """The nodes of each service. An invalid system has placeholders, to validate faults."""
         if self.unbound_system:
             return self.unbound_system.services
-        services = self.traits.has_services and self._effective.options.get("services")
-        return {name: [f"{name}1"] for name in services} if isinstance(services, Mapping) else {}
+        services = self._effective.options.get("services")
+        if self.traits.has_services and isinstance(services, Mapping):
+            return {name: [f"{name}1"] for name in services}
+        return {}
 
     @cached_property
     def settings(self) -> Mapping[str, SettingValue]:
@@ -286,7 +288,8 @@ class ResolvedPlan:
             else:
                 unexplained.append(error)
         if errors and not unexplained:
-            self._buildable_plan, self._effective = buildable, effective_system(buildable)
+            self._buildable_plan = buildable
+            self._effective = effective_system(buildable)
             return self._create_system(build, buildable_workload)
         self.errors += OptionErrors(unexplained).with_path_prefix("system").errors
         return system

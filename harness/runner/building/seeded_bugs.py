@@ -67,8 +67,10 @@ def inject_workload_bug(workload: Workload, workload_name: str, bug: object) -> 
     Raise OptionError if that bug is unknown or does not apply to this workload.
     """
     bugs = workload_bugs(workload_name)
-    is_known = isinstance(bug, str) and bug in bugs
-    variant = select_bug(bug, bugs if is_known else _applicable_bugs(bugs, workload) or bugs)
+    if isinstance(bug, str) and bug in bugs:
+        variant = bugs[bug]
+    else:  # This raises an error, which should suggest only bugs that apply.
+        variant = select_bug(bug, _applicable_bugs(bugs, workload) or bugs)
     try:
         return cast(Workload, variant.apply(workload))
     except (TypeError, ValueError) as error:

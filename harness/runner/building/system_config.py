@@ -73,15 +73,20 @@ def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
 
     The two differ if a single program or database was wrapped in a `services` system.
     """
-    if not runs_as_service(plan) or path[:3] != ("system", "services", DEFAULT_SERVICE):
+    wrapper = ("system", "services", DEFAULT_SERVICE)
+    if not runs_as_service(plan) or path[: len(wrapper)] != wrapper:
         return path
-    inner = path[4:] if path[3:4] == (plan.system.name,) else path[3:]
+    inner = path[len(wrapper) :]
+    if inner and inner[0] == plan.system.name:  # A database's options are below its name.
+        inner = inner[1:]
     return ("nodes",) if inner == (REPLICAS,) else ("system", *inner)
 
 
 def locate_errors(plan: Plan, errors: Iterable[OptionError]) -> list[OptionError]:
     """Return the errors with the paths that the user wrote."""
-    return [OptionError(path_in_plan(plan, it.path), it.message, it.code) for it in errors]
+    return [
+        OptionError(path_in_plan(plan, error.path), error.message, error.code) for error in errors
+    ]
 
 
 def log_rules(plan: Plan) -> LogRules:
@@ -120,7 +125,9 @@ def check_log_services(plan: Plan, services: Collection[str]) -> Iterator[Option
     for path, data in _log_sections(plan.system):
         sections["system", *path] = data.get("services") if isinstance(data, Mapping) else None
     for section_path, names in sections.items():
-        for name in names if isinstance(names, Mapping) else ():
+        if not isinstance(names, Mapping):
+            continue
+        for name in names:
             if name not in (*services, *plan.system.options.get("services", ())):
                 message = f"there is no service {name!r}"
                 yield OptionError(

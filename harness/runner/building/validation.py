@@ -6,6 +6,7 @@ compare that with the system's capabilities, and yield errors with paths from th
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from weaklink.harness.base.errors import suggest_spelling
@@ -58,15 +59,24 @@ from weaklink.systems import get_system_traits
 
 def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
     """Yield an error for each way in which a workload conflicts with the system or the plan."""
-    if system and (unknown_roles := workload.roles - system.roles):
+    if system:
+        yield from _check_system_support(plan, workload, system)
+    yield from _check_workload_options(plan, workload)
+    yield from _check_clients(plan, workload)
+    if plan.stop_on:
+        yield from _check_stop_on(plan, workload)
+    yield from _check_ops(plan, workload, system)
+
+
+def _check_system_support(plan: Plan, workload: Workload, system: System) -> Iterator[OptionError]:
+    """Yield an error if the system lacks a role, an operation or keys that the workload needs."""
+    if unknown_roles := workload.roles - system.roles:
         hint = suggest_spelling(min(unknown_roles), {*system.nodes, *system.roles})
         message = f"{plan.system.name!r} has no node or role {min(unknown_roles)!r}: {hint}"
         yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
-    if (
-        system
-        and not plan.has_custom_operations
-        and (missing := workload.for_system(system.supports).required_operations - system.supports)
-    ):
+
+    missing = workload.for_system(system.supports).required_operations - system.supports
+    if missing and not plan.has_custom_operations:
         # An external system can implement the native operations instead of txn, so name those.
         if workload.native_operations and isinstance(system, ExternalSystem):
             missing = workload.native_operations - system.supports
@@ -78,6 +88,7 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
             if similar := find_misspelling(f, sorted(system.supports)):
                 message += f" (is {similar!r} meant to be {f!r}?)"
         yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
+
     if isinstance(system, ExternalSystem) and workload.keys > 1:
         keyless = system.client_settings.keyless_operations
         # A release needs no key, because the token identifies the lock.
@@ -90,6 +101,9 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
             )
             message = f"{problem}: add the placeholder to those requests, or set `keys: 1`"
             yield OptionError(("workload",), message, OptionCode.CONFLICT)
+
+
+def _check_workload_options(plan: Plan, workload: Workload) -> Iterator[OptionError]:
     # The workload's checkers rely on the options that it forwards, so the system must agree.
     system_options = plan.system.options
     forwarded = workload.system_options
@@ -105,6 +119,10 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
     if is_built_in and "service" in plan.workload.options and not has_services:
         message = "requires a system with `services`"
         yield OptionError(("workload", "service"), message, OptionCode.UNSUPPORTED)
+
+
+def _check_clients(plan: Plan, workload: Workload) -> Iterator[OptionError]:
+    """Yield the errors in the rate, the number and the pinning of the clients."""
     if plan.burst_on_role_change and plan.resolve_rate(workload.rate) == UNLIMITED_RATE:
         message = "requires a limited `rate`: clients already run at full speed"
         yield OptionError(("burst_on_role_change",), message, OptionCode.CONFLICT)
@@ -129,20 +147,20 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         problem = f"{len(plan.pinned_clients)} of the {plan.concurrency} clients are pinned"
         message = f"{problem}: at least one client must stay unpinned"
         yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
-    if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
+
+
+def _check_stop_on(plan: Plan, workload: Workload) -> Iterator[OptionError]:
+    if any(fault.name == "restore" for fault in plan.nemesis):
         message = (
             "cannot be combined with the `restore` fault: the writes that it rolls back are "
             "known only after the run"
         )
         yield OptionError(("stop_on",), message, OptionCode.CONFLICT)
-    if plan.stop_on and not any(
-        hasattr(checker, "create_online_checker") for checker in workload.checkers.values()
-    ):
+    if not any(hasattr(checker, "create_online_checker") for checker in workload.checkers.values()):
         message = (
             f"the workload {plan.workload.name!r} has no check that can be made during the run"
         )
         yield OptionError(("stop_on",), message, OptionCode.UNSUPPORTED)
-    yield from _check_ops(plan, workload, system)
 
 
 def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
@@ -241,6 +259,7 @@ def check_fault(
     elif available_shards is not None and shards > available_shards:
         message = f"the fault needs {shards} shards, but {system.name!r} has {available_shards}"
         yield OptionError((*path, "shards"), message, OptionCode.CONFLICT)
+
     needs_program = not nemesis.required_actions.isdisjoint(EXTERNAL_SYSTEM_ACTIONS)
     has_own_error = isinstance(system, StdioSystem) and fault.name == CORRUPT_FILE
     if needs_program and not (isinstance(system, ExternalSystem) or has_own_error):
@@ -250,9 +269,12 @@ def check_fault(
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
     if isinstance(system, ExternalSystem):
         reasons = system.capabilities.unsupported_actions
-        if unsupported := [reasons[it] for it in reasons if it in nemesis.required_actions]:
+        if unsupported := [
+            reasons[action] for action in reasons if action in nemesis.required_actions
+        ]:
             message = f"{fault.name} is unavailable: {unsupported[0]}"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
     target_errors = list(_check_targets(path, fault, nemesis, system))
@@ -280,6 +302,7 @@ def _check_targets(
     for end_path, end in target.names_with_paths(fault.options.get("links"), (*path, "links")):
         if end in ROLE_TARGETS and end not in system.roles:
             yield _make_role_error(end_path, repr(system.name), end, system.roles)
+
     option = target.GROUPS if target.GROUPS in fault.options else "targets"
     target_path = (*path, option)
     named_paths = list(target.names_with_paths(fault.options.get(option), target_path))
@@ -288,18 +311,8 @@ def _check_targets(
     if option == target.GROUPS:  # As within one group, each entry selects different nodes.
         groups = [[name for _, name in named_paths]]
     for group in groups:
-        for qualified in dict.fromkeys(group):
-            service, selector = target.split_service(qualified)
-            max_count = len(services.get(service, all_nodes) if service else system.nodes)
-            max_count = (
-                len(all_nodes) if selector == "manager" else max_count - (selector == "follower")
-            )
-            if (count := group.count(qualified)) > max(1, max_count):
-                message = (
-                    f"{qualified} is named {count} times, but there are at most {max_count} such "
-                    "nodes"
-                )
-                yield OptionError(target_path, message, OptionCode.CONFLICT)
+        yield from _check_group_size(target_path, group, system)
+
     selectors = dict.fromkeys(
         selector for group in groups for selector in group if not target.is_node_name(selector)
     )
@@ -326,6 +339,7 @@ def _check_targets(
         roles = owner.roles if owner and service else system.roles
         if selector in ROLE_TARGETS and selector not in roles:
             yield _make_role_error(target_path, name, selector, roles)
+
         others = [node for node in all_nodes if node not in nodes]
         if selector == QUORUM_SAFE and len(nodes) < 3:
             message = "`quorum-safe` requires at least 3 nodes"
@@ -341,6 +355,29 @@ def _check_targets(
             if option == target.GROUPS:
                 message = f"the {len(all_nodes)} nodes are too few for these groups: set `nodes`"
             yield OptionError(target_path, message, OptionCode.CONFLICT)
+
+
+def _check_group_size(
+    path: OptionPath, group: Sequence[str], system: System
+) -> Iterator[OptionError]:
+    """Yield an error if a group, such as [follower, follower], needs more nodes than exist."""
+    from weaklink.nemesis.target import split_service
+
+    all_nodes = all_node_ids(system)
+    for qualified, count in Counter(group).items():
+        service, selector = split_service(qualified)
+        nodes = system.services.get(service, all_nodes) if service else system.nodes
+        if selector == "manager":
+            max_count = len(all_nodes)
+        elif selector == "follower":
+            max_count = len(nodes) - 1
+        else:
+            max_count = len(nodes)
+        if count > max(1, max_count):
+            message = (
+                f"{qualified} is named {count} times, but there are at most {max_count} such nodes"
+            )
+            yield OptionError(path, message, OptionCode.CONFLICT)
 
 
 def _make_role_error(path: OptionPath, owner: str, role: str, roles: frozenset[str]) -> OptionError:
@@ -405,7 +442,6 @@ def check_checkers(
     An expectation for a checker that does not run is an error, because it would always be met.
     """
     from weaklink.checker import REGISTRY
-    from weaklink.checker.run.node_reports import NO_DATA_REASONS
 
     if system:
         yield from check_log_services(plan, () if runs_as_service(plan) else system.services)
@@ -414,23 +450,8 @@ def check_checkers(
         if name not in REGISTRY and not is_import_path(name):
             message = f"unknown checker {name!r}: {suggest_spelling(name, set(REGISTRY))}"
             yield OptionError(("checkers", i), message, OptionCode.UNKNOWN_NAME)
-    # The checkers of an invalid workload are unknown, so accept every name.
-    workload_checkers = workload.checkers if workload else plan.expect
-    running = {
-        "faults-applied",
-        "stats",
-        "availability",
-        "invariants",
-        "liveness",
-        "node-crashes",
-        *NO_DATA_REASONS,
-        *workload_checkers,
-    }
-    running |= {short_name(name) for name in plan.checkers}
-    running |= {*plan.property_names, *properties}
-    running |= {"operation-assertions"} if plan.has_custom_operations else set()
-    running |= {"corruption" for fault in plan.nemesis if fault.name == CORRUPT_FILE}
-    running |= {"convergence"} if system is None or system.reports_state else set()
+
+    running = _list_running_checks(plan, workload, system, properties)
     for name, verdict in plan.expect.items():
         path = ("expect", name)
         if name not in running and name in REGISTRY:
@@ -445,3 +466,32 @@ def check_checkers(
                 "set `thresholds: {all_faults_applied: false}`"
             )
             yield OptionError(path, message, OptionCode.INVALID_VALUE)
+
+
+def _list_running_checks(
+    plan: Plan, workload: Workload | None, system: System | None, properties: Sequence[str]
+) -> set[str]:
+    """Return the names of all checks that a run of the plan may perform."""
+    from weaklink.checker.run.node_reports import NO_DATA_REASONS
+
+    # The checkers of an invalid workload are unknown, so accept every name.
+    workload_checkers = workload.checkers if workload else plan.expect
+    running = {
+        "faults-applied",
+        "stats",
+        "availability",
+        "invariants",
+        "liveness",
+        "node-crashes",
+        *NO_DATA_REASONS,
+        *workload_checkers,
+    }
+    running |= {short_name(name) for name in plan.checkers}
+    running |= {*plan.property_names, *properties}
+    if plan.has_custom_operations:
+        running.add("operation-assertions")
+    if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
+        running.add("corruption")
+    if system is None or system.reports_state:
+        running.add("convergence")
+    return running

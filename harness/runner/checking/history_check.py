@@ -236,7 +236,7 @@ class HistoryCheck:
         result = explain_verdict(self.result, self._stages, self._budget)
         result = apply_gaps(result, self._options.accept_gaps)
         self.result = result = with_limit_hint(result, *LIMIT_HINTS)
-        failures = self._node_failures.values()
+        checks = [result, *self._node_failures.values()]
         has_data = self.checker_name != "linearizable" or result.verdict == Verdict.UNKNOWN
         omissions = filter(None, [describe_omissions(result, *LIMIT_HINTS)])
         self.report = replace(
@@ -244,8 +244,8 @@ class HistoryCheck:
             message=result.message,
             data=dict(result.data) if has_data else {},
             notes=[*self._assumptions, *_assumption_notes(result), *self._find_hints(), *omissions],
-            log_excerpts=tuple(e for r in (result, *failures) for e in r.log_excerpts),
-            findings=tuple(finding for r in (result, *failures) for finding in r.findings),
+            log_excerpts=tuple(excerpt for check in checks for excerpt in check.log_excerpts),
+            findings=tuple(finding for check in checks for finding in check.findings),
             linearization=tuple(result.data.get("linearization", ())),
             omitted=result.omitted,
             total_ms=_elapsed_ms(self._start),

@@ -96,7 +96,8 @@ def _run_until_killed(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) -> lis
                     state = value
                     continue
                 exit_codes.append(value)
-                state, start = None, time.perf_counter()
+                state = None
+                start = time.perf_counter()
                 if len(exit_codes) == len(tasks) or child.is_over_limit:
                     return exit_codes
         except KeyboardInterrupt:

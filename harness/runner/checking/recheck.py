@@ -18,7 +18,7 @@ from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.gaps import Gap, GapCode
@@ -100,13 +100,11 @@ def recheck_run(
         UserError: If `run_dir` is not a readable run directory.
         LimitExceeded: If reading the run takes longer than `time_limit`.
     """
-    from weaklink.checker.run import node_reports
-
-    run, budget = (
-        load_within_limit(partial(load_run, run_dir), time_limit)
-        if time_limit is not None
-        else (load_run(run_dir), None)
-    )
+    if time_limit is None:
+        run = load_run(run_dir)
+        budget = None
+    else:
+        run, budget = load_within_limit(partial(load_run, run_dir), time_limit)
     run = run._replace(plan=replace(run.plan, accept_gaps=(*run.plan.accept_gaps, *accept_gaps)))
     notes = _early_end_notes(run)
     try:
@@ -114,6 +112,31 @@ def recheck_run(
     except PlanError as error:
         message = f"the checks cannot be repeated: {error.issues[0]}"
         return RecheckedRun(run, {}, {}, (*notes, message))
+    saved_results = run.results.get("results", {})
+    checkers = _select_applicable_checkers(checkers, run)
+    suite = CheckSuite(checkers, run.history, budget)
+    copied = {
+        name: _restore_result(saved)
+        for name, saved in saved_results.items()
+        if name not in checkers
+    }
+    if not saved_results:
+        reason = "the run has no saved verdicts, so crashes and its end were not checked"
+        unchecked_reads = run_gaps.find_unchecked_reads(run.plan, run.history)
+        copied = run_gaps.report_gaps([run_gaps.make_unfinished_gap(reason), *unchecked_reads])
+
+    if on_verdict:
+        results = suite.results | copied
+        on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
+    results = suite.explain() | copied
+    notes += tuple(map(str, note_omissions(results)))
+    return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+
+
+def _select_applicable_checkers(checkers: dict[str, Checker], run: StoredRun) -> dict[str, Checker]:
+    """Return the checkers that applied to a saved run, given how that run ended."""
+    from weaklink.checker.run import node_reports
+
     saved_results = run.results.get("results", {})
     verdicts = {name: saved["verdict"] for name, saved in saved_results.items()}
     invariant_violated = verdicts.get("invariants") == Verdict.INVALID  # This ended the run.
@@ -126,23 +149,7 @@ def recheck_run(
     for name in (EVIDENCE_CHECK, "convergence"):
         if saved_results and name not in saved_results:  # It did not apply to this run.
             checkers.pop(name, None)
-    checkers = node_reports.add_node_report_checkers(checkers, run.history)
-    suite = CheckSuite(checkers, run.history, budget)
-    copied = {
-        name: _restore_result(saved)
-        for name, saved in saved_results.items()
-        if name not in checkers
-    }
-    if not saved_results:
-        reason = "the run has no saved verdicts, so crashes and its end were not checked"
-        unchecked_reads = run_gaps.find_unchecked_reads(run.plan, run.history)
-        copied = run_gaps.report_gaps([run_gaps.make_unfinished_gap(reason), *unchecked_reads])
-    if on_verdict:
-        results = suite.results | copied
-        on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
-    results = suite.explain() | copied
-    notes += tuple(map(str, note_omissions(results)))
-    return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+    return node_reports.add_node_report_checkers(checkers, run.history)
 
 
 def _restore_result(saved: Mapping[str, Any]) -> CheckResult:

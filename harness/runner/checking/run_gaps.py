@@ -62,14 +62,16 @@ def find_unchecked_reads(plan: Plan, history: History) -> Iterator[Gap]:
     has_response = get_system_traits(plan.system.name).plan_defines_client
     windows = FaultWindows(history, 0 if has_response else plan.recovery_time)
     damaged = DamagedNodes(history)
-    if reads := [
-        it
-        for it in reads
-        if damaged.list_at(it.invoke.time) or not windows.overlaps(it.invoke.time, it.end_time)
-    ]:
+    unexplained = [
+        read
+        for read in reads
+        if damaged.list_at(read.invoke.time)
+        or not windows.overlaps(read.invoke.time, read.end_time)
+    ]
+    if unexplained:
         yield Gap(
             GapCode.READS_NOT_CHECKED,
-            describe_unparsed_reads(reads),
+            describe_unparsed_reads(unexplained),
             "The system may have returned damaged data. If the response is correct, have the "
             "client classify it as a value or as an error.",
         )

@@ -135,10 +135,6 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
         nonlocal run_dir
         run_dir = path
 
-    assert options.results_dir is not None
-    results_dir = options.results_dir
-    command = options.command
-    known_signatures = options.known_failures
     started = datetime.now().astimezone()
     try:
         return run_plan(runnable, replace(options, started=started, on_directory=on_directory))
@@ -151,32 +147,46 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
         status = (
             f"the partial history is saved in {run_dir}; to rerun" if run_dir else "not finished"
         )
-        error.add_note(f"{status}: {command}")
+        error.add_note(f"{status}: {options.command}")
         raise
     except (Exception, SystemExit) as error:  # A user-defined system may call sys.exit().
         if isinstance(error, UserError) and not isinstance(error, HistoryError):
             raise
-        secrets = SecretRedactor(plan)
-        info = secrets.redact(describe_exception(error))
-        if run_dir is not None and not isinstance(plan.hosts, str):
-            info = _with_downloaded_log(info, run_dir)
-        log_path = write_traceback(run_dir or results_dir)
-        secrets.redact_files([log_path] if log_path else [])
-        outcome = error_result(plan, started, run_dir, command, info)
-        if run_dir is not None:
-            with suppress(UserError):
-                outcome = replace(outcome, ops=len(load_run(run_dir).history.calls))
-        outcome = replace(outcome, notes=_point_to_log(info, log_path))
-        # Save the plan of a new failure, so that later campaigns can retry it.
-        if run_dir is None and outcome.signature not in known_signatures:
-            with suppress(UserError):
-                run_dir = create_run_directory(results_dir, plan, started, command).path
-                outcome = replace(outcome, directory=run_dir)
-        if run_dir is not None:
-            save_provisional_results(run_dir, outcome)
-            if outcome.signature not in known_signatures:
-                _write_failure_report(run_dir, plan, outcome)
-        return outcome
+        return _record_error(error, plan, options, started, run_dir)
+
+
+def _record_error(
+    error: BaseException, plan: Plan, options: RunOptions, started: datetime, run_dir: Path | None
+) -> RunResult:
+    """Save the traceback and a report of the exception being handled, and return the result."""
+    assert options.results_dir is not None
+    results_dir = options.results_dir
+    command = options.command
+    known_signatures = options.known_failures
+
+    secrets = SecretRedactor(plan)
+    info = secrets.redact(describe_exception(error))
+    if run_dir is not None and not isinstance(plan.hosts, str):
+        info = _with_downloaded_log(info, run_dir)
+    log_path = write_traceback(run_dir or results_dir)
+    secrets.redact_files([log_path] if log_path else [])
+
+    outcome = error_result(plan, started, run_dir, command, info)
+    if run_dir is not None:
+        with suppress(UserError):
+            outcome = replace(outcome, ops=len(load_run(run_dir).history.calls))
+    outcome = replace(outcome, notes=_point_to_log(info, log_path))
+
+    # Save the plan of a new failure, so that later campaigns can retry it.
+    if run_dir is None and outcome.signature not in known_signatures:
+        with suppress(UserError):
+            run_dir = create_run_directory(results_dir, plan, started, command).path
+            outcome = replace(outcome, directory=run_dir)
+    if run_dir is not None:
+        save_provisional_results(run_dir, outcome)
+        if outcome.signature not in known_signatures:
+            _write_failure_report(run_dir, plan, outcome)
+    return outcome
 
 
 def _with_downloaded_log(error: ErrorInfo, run_dir: Path) -> ErrorInfo:

@@ -80,11 +80,13 @@ def poll_unordered(
     try:
         while True:
             idle = [worker for worker in workers if not worker.is_busy]
-            for index, item in islice(pending, jobs - len(workers) + len(idle)):
+            free_slots = jobs - len(workers) + len(idle)
+            for index, item in islice(pending, free_slots):
                 if not idle:
                     workers.append(_PoolWorker(fn))
                     idle.append(workers[-1])
                 idle.pop(0).submit(index, item, timeout_s(item))
+
             busy = {worker.pipe: worker for worker in workers if worker.is_busy}
             if not busy:
                 return
@@ -150,7 +152,9 @@ class _PoolWorker(Generic[T, R]):
 
         `index` is the item's position in the input, and is returned with the result.
         """
-        self._task, self.is_busy, self.deadline = (index, item), True, monotonic() + timeout_s
+        self._task = (index, item)
+        self.is_busy = True
+        self.deadline = monotonic() + timeout_s
         with suppress(OSError):  # The worker died, which `collect_result` reports.
             self.pipe.send(item)
 

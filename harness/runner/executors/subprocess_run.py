@@ -17,13 +17,16 @@ from weaklink.systems import REGISTRY
 
 R = TypeVar("R")
 
+_BASE_TIMEOUT_S = 300  # For starting the system, checking the history and writing the report.
+_MAX_SLOWDOWN = 5  # How many times its planned duration a run may take.
+
 
 def run_timeout(plan: Plan) -> float:
     """Return the wall-clock time in seconds after which a run's worker process is killed.
 
     A simulated run gets twice as long, because it is replayed if it fails.
     """
-    timeout_s = 300 + 5 * (plan.time_limit + plan.final_read_delay) / SECOND
+    timeout_s = _BASE_TIMEOUT_S + _MAX_SLOWDOWN * (plan.time_limit + plan.final_read_delay) / SECOND
     timeout_s += 2 * (plan.settle or 0) / SECOND
     if plan.driver.deterministic:
         if plan.properties or plan.has_user_class:  # Busy programs may be no faster than live.

@@ -61,9 +61,7 @@ class OperationHealthCheck:
             return
         for f, codes in self._error_counts.items():
             [(code, count)] = codes.most_common(1)
-            if (required := self._required_successes) is not None and (
-                self._working_ops or code != "invalid-statement" or not required.get(f)
-            ):
+            if not self._may_abort_for(f, code):
                 continue
             grace_period = MALFORMED_GRACE_PERIOD if code == "malformed-response" else GRACE_PERIOD
             total = codes.total()
@@ -78,6 +76,12 @@ class OperationHealthCheck:
                     code=ErrorCode.OPERATION_NEVER_SUCCEEDED,
                     operation=f,
                 )
+
+    def _may_abort_for(self, f: str, error_code: str) -> bool:
+        if self._required_successes is None:  # The workload is built in.
+            return True
+        is_required = bool(self._required_successes.get(f))
+        return is_required and error_code == "invalid-statement" and not self._working_ops
 
     def _track_fault(self, op: Op, now: Nanos) -> None:
         """Update the set of active faults from the nemesis event `op`.

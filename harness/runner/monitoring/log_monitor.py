@@ -114,6 +114,7 @@ class LogMonitor:
                 )
                 hint = "in a script, write >&2 instead of > /dev/stderr"
                 events.append(observation(LOGGED_F, None, node=node, error=f"{problem}: {hint}"))
+
         reported: set[tuple[str, str, bool | None]] = set()
         for reader in self._assertion_readers:
             for assertion, first_seen in reader.assertions.values():
@@ -232,11 +233,13 @@ class _AssertionReader:
         if (stat.st_size, stat.st_mtime_ns) == (size, mtime_ns) or not stat.st_size:
             return
         is_small = stat.st_size <= MAX_REREAD_BYTES
-        offset = 0 if is_small or stat.st_size < size else offset
+        if is_small or stat.st_size < size:
+            offset = 0
         with (self._node_dir / name).open("rb") as file:
             file.seek(offset)
             *lines, partial_line = file.read(stat.st_size - offset).split(b"\n")
         self._file_states[name] = stat.st_size, stat.st_mtime_ns, stat.st_size - len(partial_line)
+
         for line in lines:
             try:
                 if line not in self._seen_lines:
@@ -245,7 +248,8 @@ class _AssertionReader:
                 self.read_error = (
                     self.read_error or f"a line of {self.node}/{name} cannot be read: {error}"
                 )
-        self._seen_lines.update(lines if is_small else ())
+        if is_small:
+            self._seen_lines.update(lines)
         with suppress(ValueError):  # The line is still being written, or was torn by a kill.
             self._parse_line(partial_line, now)
 

@@ -92,12 +92,6 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
             issues.append(ValidationIssue(location, "", error.args[0], OptionCode.INVALID_VALUE))
             return default
 
-    options_class = (
-        options_type(WORKLOADS_BY_SYSTEM["maelstrom"][flags.workload])
-        if flags.workload in WORKLOADS_BY_SYSTEM["maelstrom"]
-        else None
-    )
-    known_options = options_class.__struct_fields__ if options_class else ()
     faults = [name.strip() for name in flags.nemesis.split(",") if name.strip()]
     plan = Plan(
         name=f"maelstrom-{flags.workload}",
@@ -111,22 +105,7 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
                 "latency_dist": flags.latency_dist,
             },
         ),
-        workload=ComponentSpec(
-            flags.workload,
-            {
-                option: value
-                for option, value in (
-                    ("keys", flags.key_count),
-                    ("max_txn_length", flags.max_txn_length),
-                    ("max_writes_per_key", flags.max_writes_per_key),
-                    ("level", flags.consistency_models),
-                    ("topology", flags.topology),
-                    ("availability", _parse_float_or_keep(flags.availability)),
-                )
-                # Like Maelstrom, ignore flags that the workload does not use.
-                if value is not None and option in known_options
-            },
-        ),
+        workload=_workload_from_flags(flags),
         driver=DriverMode.LIVE,
         nodes=flags.node_count,
         concurrency=parse_flag(
@@ -157,6 +136,25 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
     if issues:
         raise PlanError(issues)
     return plan
+
+
+def _workload_from_flags(flags: MaelstromFlags) -> ComponentSpec:
+    """Return the plan's workload. Like Maelstrom, ignore the flags that it does not use."""
+    factory = WORKLOADS_BY_SYSTEM["maelstrom"].get(flags.workload)
+    options_class = options_type(factory) if factory else None
+    known_options = options_class.__struct_fields__ if options_class else ()
+    values = {
+        "keys": flags.key_count,
+        "max_txn_length": flags.max_txn_length,
+        "max_writes_per_key": flags.max_writes_per_key,
+        "level": flags.consistency_models,
+        "topology": flags.topology,
+        "availability": _parse_float_or_keep(flags.availability),
+    }
+    options = {
+        name: value for name, value in values.items() if value is not None and name in known_options
+    }
+    return ComponentSpec(flags.workload, options)
 
 
 def _parse_float_or_keep(text: str | None) -> float | str | None:
@@ -199,5 +197,8 @@ def format_maelstrom_command(flags: MaelstromFlags) -> str:
         if field.name == "args" or (value == field.default and field.name != "seed"):
             continue
         argv.append(f"--{field.name.replace('_', '-')}")
-        argv += [] if value is True else [str(value)]
-    return shlex.join([*argv, *(["--", *flags.args] if flags.args else [])])
+        if value is not True:
+            argv.append(str(value))
+    if flags.args:
+        argv += ["--", *flags.args]
+    return shlex.join(argv)

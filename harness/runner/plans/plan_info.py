@@ -49,8 +49,10 @@ def simulates_user_code(plan: Plan, system: System) -> bool:
     If so, the run is deterministic only with a fixed hash seed.
     """
     names = [fault.name for fault in plan.nemesis]
-    names += [] if plan.has_user_class else [plan.workload.name]  # The class runs in a guest.
-    names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
+    if not plan.has_user_class:  # A `User` class runs in a simulated process instead.
+        names.append(plan.workload.name)
+    if not isinstance(system, ExternalSystem):
+        names.append(plan.system.name)
     return plan.driver.deterministic and any(map(is_import_path, names))
 
 
@@ -77,9 +79,9 @@ def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
 
 def list_validation_notes(plan: Plan) -> Iterator[str]:
     """Yield the reasons why a plan that was loaded without errors may still fail to start."""
-    for executable in plan.system.options.get("command", ())[:1]:
-        if shutil.which(str(executable)) is None:
-            yield f"a run needs the program {executable}, which was not found"
+    command = plan.system.options.get("command")
+    if command and shutil.which(str(command[0])) is None:
+        yield f"a run needs the program {command[0]}, which was not found"
     names = [component.name for component in (plan.system, plan.workload, *plan.nemesis)]
     for name in filter(is_import_path, (*names, *plan.checkers)):
         yield f"{name} and its options are validated only when the plan runs"

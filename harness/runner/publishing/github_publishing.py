@@ -32,7 +32,8 @@ from weaklink.harness.store.triage import (
 )
 
 MAX_NEW_ISSUES = 5  # Per session, because one bug can have many signatures.
-MAX_ISSUE_PAGES, ISSUES_PER_PAGE = 20, 100  # Limits the search of open issues.
+MAX_ISSUE_PAGES = 20  # Limits the search of open issues.
+ISSUES_PER_PAGE = 100
 PNG_SIGNATURE = b"\x89PNG\r\n\x1a\n"
 
 
@@ -109,7 +110,9 @@ def publish_results(
         output += [f"::error::{sanitize_line(note)}" for note in job.notes]
     if in_actions and job.has_results:
         output += [
-            text.format_annotation(it) for it in triage.groups if it.state in (NEW, REGRESSED)
+            text.format_annotation(group)
+            for group in triage.groups
+            if group.state in (NEW, REGRESSED)
         ]
     return Publication(output, errors, job)
 

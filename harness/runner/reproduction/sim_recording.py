@@ -59,6 +59,7 @@ def record_simulated_run(
         focus = choose_focus(history, results, outcomes)
         if focus is None:
             return []
+
         samples = []
         if first_run.violation:
             may_have_diverged = first_run.violation.code != ErrorCode.NODE_CRASHED
@@ -71,6 +72,7 @@ def record_simulated_run(
             )
             with prepare_replay() as (config, interpreter, _):
                 samples = sample_until_divergence(config, interpreter, end)
+
         formatter = ValueFormatter(secrets.redact)
         with prepare_replay() as (config, interpreter, ops):
             replay = replay_with_trace(config, interpreter, first_run, focus, samples, formatter)
@@ -80,6 +82,7 @@ def record_simulated_run(
                 "deterministic"
             )
             return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
+
         save_recording(run_dir, replay.recording)
         if replay.trace.steps and (has_failed or first_run.violation):
             write_json(run_dir / TRACE_FILE, replay.trace)

@@ -203,7 +203,8 @@ def test_schema_and_validator_agree_on_mutated_plans(
     for label, plan in islice(mutations(section), 0, None, step):
         found = error_codes(plan)
         is_accepted = validator().is_valid(plan)
-        rejected += not is_accepted
+        if not is_accepted:
+            rejected += 1
         if not is_accepted and not found:
             disagreements.append(f"only the schema rejects {label}")
         # The keys of an upgrade's `to` depend on the service that it targets.

@@ -70,9 +70,11 @@ def test_command_keeps_its_arguments_and_the_environment(file: Path, system: str
 
 
 def test_command_replaces_operations_and_the_properties_that_need_them(file: Path) -> None:
-    with pytest.warns(PlanWarning, match=r"file.yaml:1[12]: .*'(stored|authorized)' is not") as it:
+    with pytest.warns(
+        PlanWarning, match=r"file.yaml:1[12]: .*'(stored|authorized)' is not"
+    ) as warnings:
         plan = load(file, SERVICES + OPERATIONS)
-    assert (len(it), plan.property_names, plan.driver) == (2, {"independent"}, "live")
+    assert (len(warnings), plan.property_names, plan.driver) == (2, {"independent"}, "live")
     assert build_plan(plan).nodes == ("api1",)
 
 
