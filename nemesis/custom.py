@@ -3,7 +3,8 @@
     def kill_two(view, rng):
         return [KillNode(node) for node in rng.sample(view.nodes, 2)]
 
-The actions that heal the fault are derived automatically.
+The actions that heal the fault are derived automatically. A built-in fault that only combines
+existing actions gets the same healing from `define_composite_fault`.
 """
 
 from __future__ import annotations
@@ -19,8 +20,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.nemesis import (
     CUSTOM_FAULT,
+    CUT,
     DISK_FULL,
     DISK_SLOW,
+    LINK_EFFECTS,
     Action,
     ActionResult,
     BumpClock,
@@ -45,7 +48,7 @@ from weaklink.nemesis import fault_report
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.package import NemesisPackage, schedule_fault
 
-FaultFunction = Callable[[ClusterView, Random], Iterable[Action]]
+FaultFunction = Callable[[Op, ClusterView, Random], Iterable[Action]]
 
 START_FAULT = "start-fault"
 STOP_FAULT = "stop-fault"
@@ -62,25 +65,32 @@ INVERSE_ACTIONS: dict[type, Callable[[str], Action]] = {
 
 
 class CustomNemesis:
-    """Runs a user-defined fault function, and undoes its actions when the fault stops.
+    """Runs a fault function, and undoes its actions when the fault stops.
 
-    `required_actions` lists the actions that a driver must prepare for in advance, which are
-    BumpClock and StrobeClock.
+    `required_actions` lists the actions that a driver must prepare for in advance, such as
+    BumpClock and StrobeClock. `disturbs` lists the effects that the fault has on links.
     """
 
     required_operations: frozenset[str] = frozenset()
 
     def __init__(
-        self, fault_fn: FaultFunction, name: str, required_actions: frozenset[type]
+        self,
+        fault_fn: FaultFunction,
+        name: str,
+        required_actions: frozenset[type],
+        disturbs: frozenset[str] = frozenset(),
     ) -> None:
         self.required_actions = frozenset(required_actions)
+        self.disturbs = disturbs
         self._fault_fn = fault_fn
         self._name = name
         self._undo_actions: list[Action] = []  # In reverse order of application.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Return the actions of the user's fault function or, for a stop op, their inverses."""
-        return list(self._undo_actions) if op.f == STOP_FAULT else list(self._fault_fn(view, rng))
+        """Return the actions of the fault function or, for a stop op, their inverses."""
+        if op.f == STOP_FAULT:
+            return list(self._undo_actions)
+        return list(self._fault_fn(op, view, rng))
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report the nodes that were affected or healed, and update the undo actions."""
@@ -120,6 +130,29 @@ def _affected_nodes(action: Action) -> Sequence[str]:
     return [action.node] if hasattr(action, "node") else []
 
 
+def define_composite_fault(
+    name: str, fault_fn: FaultFunction, required_actions: Iterable[type]
+) -> FaultDefinition:
+    """Define a built-in fault that combines existing actions, and heals by undoing them.
+
+    CONTRIBUTING.md has an example, in "Adding a fault".
+
+    Args:
+        name: The fault's name in reports.
+        fault_fn: Returns the actions of one injection, given the operation that starts it.
+        required_actions: The types of the actions that inject and heal the fault.
+    """
+    actions = frozenset(required_actions)
+    disturbs: frozenset[str] = frozenset()
+    if DropLinks in actions:
+        disturbs |= {CUT}
+    if ShapeLinks in actions:
+        disturbs |= LINK_EFFECTS - {CUT}
+    return FaultDefinition(
+        CustomNemesis(fault_fn, name, actions, disturbs), START_FAULT, STOP_FAULT
+    )
+
+
 def build_custom_package(
     fault_fn: Callable[..., Iterable[Action]],
     entry: Mapping[str, Any],
@@ -153,11 +186,24 @@ def build_custom_package(
     if options_class:
         arguments = {"options": convert_options(options_class, arguments)}
     nemesis = CustomNemesis(
-        partial(fault_fn, **arguments), name, getattr(fault_fn, "needs", frozenset())
+        partial(_call_user_fault, fault_fn, arguments),
+        name,
+        getattr(fault_fn, "needs", frozenset()),
     )
     return schedule_fault(
         FaultDefinition(nemesis, START_FAULT, STOP_FAULT), schedule, "", rng, interval, name
     )
+
+
+def _call_user_fault(
+    fault_fn: Callable[..., Iterable[Action]],
+    arguments: Mapping[str, Any],
+    op: Op,
+    view: ClusterView,
+    rng: Random,
+) -> Iterable[Action]:
+    """Call a user's fault function, which takes its options instead of the nemesis operation."""
+    return fault_fn(view, rng, **arguments)
 
 
 @cache

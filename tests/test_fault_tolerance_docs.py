@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.nemesis import FAULT_ALIASES
+from weaklink.harness.contracts.nemesis import CUSTOM_FAULT, FAULT_ALIASES
 from weaklink.harness.contracts.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.build import is_runnable, load_plan
+from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis import REGISTRY
@@ -27,7 +28,12 @@ MODES: dict[str, dict[str, Any]] = {
     "`craq` with eventual reads": {"system": {"name": "craq", "read_mode": "eventual"}},
     "`craq` with several chains": {"system": {"name": "craq", "chains": 2}, "nodes": 6},
 }
-FAULTS = {name: ComponentSpec(name, {}) for name in REGISTRY if name not in FAULT_ALIASES}
+# A composite fault only combines the actions of other faults, so systems do not declare it.
+FAULTS = {
+    name: ComponentSpec(name, {})
+    for name in REGISTRY
+    if name not in FAULT_ALIASES and fault_kind(name) != CUSTOM_FAULT
+}
 FAULTS |= DISK_LOSSES
 
 

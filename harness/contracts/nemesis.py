@@ -620,7 +620,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
 
 # Other names that a plan may use for a fault. Reports repeat the name that the plan used.
 FAULT_ALIASES = {"crash": "kill", "slow": "packet"}
-CUSTOM_FAULT = "fault"  # The kind of all user-defined faults.
+CUSTOM_FAULT = "fault"  # The kind of user-defined and composite faults; see nemesis/custom.py.
 
 
 class FaultKind(Struct, frozen=True):

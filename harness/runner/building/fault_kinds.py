@@ -10,7 +10,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.contracts.nemesis import (
     CUSTOM_FAULT,
     FAULT_ALIASES,
-    find_fault_kind,
+    FAULT_KINDS,
 )
 from weaklink.harness.contracts.system import (
     is_import_path,
@@ -24,13 +24,16 @@ from weaklink.harness.plan.schema import (
 def fault_kind(fault: str) -> str:
     """Return the kind of a fault, given its name in a plan.
 
+    A fault that `FAULT_KINDS` does not list is user-defined or composite, and has the general kind.
+
     >>> fault_kind("torn-write"), fault_kind("slow"), fault_kind("kill"), fault_kind("mine:Flood")
     ('disk', 'packet', 'kill', 'fault')
     """
-    if is_import_path(fault):
-        return CUSTOM_FAULT
-    kind = find_fault_kind(fault)
-    return kind.name if kind else FAULT_ALIASES.get(fault, fault)
+    name = FAULT_ALIASES.get(fault, fault)
+    for kind in FAULT_KINDS:
+        if name == kind.name or name in kind.start_ops:
+            return kind.name
+    return CUSTOM_FAULT
 
 
 def iter_known_faults(plan: Plan) -> Iterator[tuple[OptionPath, ComponentSpec, str]]:

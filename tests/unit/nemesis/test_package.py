@@ -21,6 +21,7 @@ from weaklink.harness.contracts.driver import InjectCommand, WakeCommand
 from weaklink.harness.contracts.nemesis import HealLinks, KillNode, Role, StartNode, find_fault_kind
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op, observation
+from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.nemesis import REGISTRY
 from weaklink.nemesis.package import compose_packages
 
@@ -254,6 +255,7 @@ def test_every_fault_has_a_registered_kind():
         assert (
             kind and begin.f in kind.start_ops and fault_package.final_generator.f in kind.end_ops
         ), fault
+        assert fault_kind(fault) == kind.name
 
 
 def test_composition_requires_union_of_capabilities():
