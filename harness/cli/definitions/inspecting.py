@@ -17,6 +17,25 @@ from weaklink.harness.cli.help_format import (
 )
 
 
+class ModelOption(click.Option):
+    """An option whose help lists the registered models in place of `{models}`.
+
+    The models are imported only when the help is read, so that other commands start quickly.
+    """
+
+    @property
+    def help(self) -> str | None:
+        """The help text, with the names of the models."""
+        from weaklink.checker.models import MODELS
+
+        names = ["semaphore[:PERMITS]" if name == "semaphore" else name for name in MODELS]
+        return self._help_template.format(models=", ".join(names))
+
+    @help.setter
+    def help(self, template: str | None) -> None:
+        self._help_template = template or ""
+
+
 @define_command(
     "weaklink check history.jsonl --model cas-register --plot-dir plots",
     "weaklink check history.edn --model list-append --consistency-models serializable",
@@ -33,13 +52,10 @@ from weaklink.harness.cli.help_format import (
 )
 @click.option(
     "--model",
+    cls=ModelOption,
     metavar="MODEL",
     help="The model to check against. A run directory defaults to its plan's checks. "
-    "Linearizable objects: register, cas-register, versioned-register, multi-register, kv, "
-    "kv-append, kv-fetch-append, multi-kv, append-list, set, fifo-queue, stack, "
-    "priority-queue, counter, "
-    "unique-ids, mutex, owner-mutex, reentrant-mutex, fenced-lock, leased-lock, "
-    "semaphore[:PERMITS], or your own module:Class. Transactions: list-append, "
+    "Linearizable objects: {models}, or your own module:Class. Transactions: list-append, "
     "rw-register. Weaker guarantees: zookeeper, bounded-staleness. Jepsen workloads: adya, "
     "bank[:TOTAL], causal, causal-reverse, comments, kafka, long-fork, sequential, "
     "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set. Maelstrom "

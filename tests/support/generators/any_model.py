@@ -233,7 +233,20 @@ class ModelHistoryGenerator:
             return [old, self._random_value(f)]
         if f == "insert" and rng.random() < 0.3:
             return [rng.randrange(2), self._random_value(f)]
-        return self._random_value(f)
+        return self._shape_argument(f, key, self._random_value(f))
+
+    def _shape_argument(self, f: str, key: Any, value: Any) -> Any:
+        """Return `value` if `f` accepts it, or else None, a string or a pair."""
+
+        def is_accepted(argument: Any) -> bool:
+            return self._is_well_formed(Op(-1, 0, 0, INVOKE, f, argument, key=key), UNKNOWN)
+
+        for argument in (value, None, str(value)):
+            if is_accepted(argument):
+                return argument
+        pair = [value, self._random_value(f)]
+        assert is_accepted(pair), f"add the argument of {f!r} to `_random_argument`"
+        return pair
 
     def _random_value(self, f: str) -> Any:
         """Return a value to write or insert."""
