@@ -1,0 +1,68 @@
+"""The examples of a new fault and a new model in CONTRIBUTING.md work as printed."""
+
+from __future__ import annotations
+
+import re
+import sys
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+from tests.support.paths import ROOT
+from tests.support.seeds import Seeds
+from tests.unit.checker.linearizability import test_oracle
+from weaklink import MODELS
+from weaklink.harness.cli.definitions import inspecting
+from weaklink.harness.contracts.nemesis import CUSTOM_FAULT
+from weaklink.harness.runner.building.build import is_runnable, load_plan
+from weaklink.harness.runner.building.fault_kinds import fault_kind
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.nemesis import IMPORT_PATHS
+
+
+def read_code_blocks(heading: str) -> list[str]:
+    page = (ROOT / "CONTRIBUTING.md").read_text()
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
+
+
+def install_module(source: str, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
+    """Make `source` importable, as if it were saved at the path in its first line."""
+    path = source.splitlines()[0].removeprefix("# ")
+    module = ModuleType("weaklink." + path.removesuffix(".py").replace("/", "."))
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    exec(source, vars(module))
+    return module
+
+
+def run_printed_test(source: str) -> None:
+    namespace: dict[str, Any] = {}
+    exec(source, namespace)
+    (test,) = (value for name, value in namespace.items() if name.startswith("test_"))
+    test()
+
+
+def test_fault_needs_only_a_module_and_a_registration(monkeypatch: pytest.MonkeyPatch) -> None:
+    source, registration, test = read_code_blocks("Adding a fault")
+    install_module(source, monkeypatch)
+    name, import_path = re.findall(r'"(.+?)"', registration)
+    monkeypatch.setitem(IMPORT_PATHS, name, import_path)
+
+    run_printed_test(test)
+    plan = load_plan({"system": "raft", "workload": "register", "nemesis": [{"fault": name}]})
+    assert is_runnable(ResolvedPlan(plan))
+    assert fault_kind(name) == CUSTOM_FAULT  # The kind that `faults-applied` looks for.
+
+
+def test_model_needs_only_a_module_and_a_registration(
+    monkeypatch: pytest.MonkeyPatch, seeds: Seeds
+) -> None:
+    source, registration, test = read_code_blocks("Adding a model")
+    (model,) = eval(registration, {"max_register": install_module(source, monkeypatch)})
+    monkeypatch.setitem(MODELS, model.name, model)
+
+    run_printed_test(test)
+    test_oracle.test_every_algorithm_agrees_with_brute_force(model.name, seeds)
+    option = next(param for param in inspecting.check.params if param.name == "model")
+    assert model.name in option.help
