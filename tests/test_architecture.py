@@ -364,9 +364,11 @@ BROAD_HANDLER = re.compile(
 
 def find_unexplained_handlers(source: str) -> list[int]:
     """Return the lines that discard a broad exception, without a comment there or just above."""
+    if not BROAD_HANDLER.search(source):
+        return []
     lines = ["", *source.splitlines()]
     found = []
-    for node in ast.walk(ast.parse(source)) if BROAD_HANDLER.search(source) else ():
+    for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.ExceptHandler):
             # Ruff reports a name that the handler does not use.
             if node.name or isinstance(node.body[-1], ast.Raise):

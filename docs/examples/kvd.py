@@ -115,7 +115,8 @@ class Handler(BaseHTTPRequestHandler):
                 if self.command == "PUT":
                     store[self.path] = json.loads(body or b"{}")["value"]
                 value = store.get(self.path)
-            status, response = 200, json.dumps({"value": value}).encode()
+            status = 200
+            response = json.dumps({"value": value}).encode()
         self.reply(status, response)
 
     def reply(self, status: int, body: bytes) -> None:

@@ -40,7 +40,8 @@ class Shop:
     """The shop's operations on the database and the job queue."""
 
     def __init__(self, database: asyncpg.Pool, queue: redis.asyncio.Redis) -> None:
-        self.database, self.queue = database, queue
+        self.database = database
+        self.queue = queue
 
     async def place_order(self, order: int, item: int) -> None:
         """Reduce the stock, assign an invoice number, and enqueue a job for a worker."""
@@ -119,7 +120,8 @@ class Shop:
         method, path, _ = request.split(maxsplit=2)
         size = int(request.partition("content-length: ")[2].split()[0]) if method == "post" else 0
         body = json.loads(await reader.readexactly(size) or "{}")
-        status, response = 200, {}
+        status = 200
+        response = {}
         try:
             if method == "post":
                 await self.place_order(body["id"], body["item"])
@@ -127,9 +129,11 @@ class Shop:
             elif path.startswith("/orders/"):
                 response = {"item": await self.get_ordered_item(int(path.rpartition("/")[2]))}
         except LookupError as error:
-            status, response = 409, {"error": str(error)}
+            status = 409
+            response = {"error": str(error)}
         except ERRORS as error:
-            status, response = 500, {"error": repr(error)}
+            status = 500
+            response = {"error": repr(error)}
         text = json.dumps(response)
         head = f"HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {len(text)}\r\n\r\n"
         writer.write((head + text).encode())
@@ -138,7 +142,8 @@ class Shop:
 
 async def main(command: str, argument: str = "") -> None:
     """Run the program that `command` names."""
-    url, timeouts = os.environ["DATABASE_URL"], {"timeout": 2, "command_timeout": 3}
+    url = os.environ["DATABASE_URL"]
+    timeouts = {"timeout": 2, "command_timeout": 3}
     # If a worker dies during a partition, PostgreSQL does not notice, and would keep its locks.
     limits = {"idle_in_transaction_session_timeout": "5s"}
     database = await asyncpg.create_pool(

@@ -25,7 +25,9 @@ class TinyClient:
     """A connection to one node. Weaklink invokes one operation on it at a time."""
 
     def __init__(self, node, reader, writer):
-        self.node, self.reader, self.writer = node, reader, writer
+        self.node = node
+        self.reader = reader
+        self.writer = writer
 
     @classmethod
     async def connect(cls, node):
@@ -38,7 +40,8 @@ class TinyClient:
                 reconnected = await self.connect(self.node)
             except OSError as error:  # Nothing was sent, so the operation definitely failed.
                 return fail(op, ["unavailable", str(error)])
-            self.reader, self.writer = reconnected.reader, reconnected.writer
+            self.reader = reconnected.reader
+            self.writer = reconnected.writer
         request = f"get {op.key}" if op.f == "read" else f"set {op.key} {op.value}"
         try:
             self.writer.write(f"{request}\n".encode())

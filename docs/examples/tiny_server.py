@@ -12,7 +12,9 @@ import sys
 import threading
 from pathlib import Path
 
-ADDRESS, PORT, DIRECTORY = sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])
+ADDRESS = sys.argv[1]
+PORT = int(sys.argv[2])
+DIRECTORY = Path(sys.argv[3])
 FILE = DIRECTORY / "values.json"
 WRITE_LOCK = threading.Lock()
 VALUES = json.loads(FILE.read_text()) if FILE.exists() else {}

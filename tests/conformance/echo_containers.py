@@ -117,7 +117,11 @@ CONTAINER_OVERRIDES: Mapping[ConformanceCheck, ConformanceCheck | None] = {
 CONTAINER_CHECKS = {
     group: applicable
     for group, checks in suite.CONFORMANCE_CHECKS.items()
-    if (applicable := list(filter(None, (CONTAINER_OVERRIDES.get(it, it) for it in checks))))
+    if (
+        applicable := list(
+            filter(None, (CONTAINER_OVERRIDES.get(check, check) for check in checks))
+        )
+    )
 } | {"pipeline": [suite.check_pipelined_processes_share_client]}
 
 

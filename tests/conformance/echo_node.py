@@ -54,7 +54,8 @@ def cancel_timers(*delays):
 def handle_request(client, f, value):
     """Return the reply, or Ellipsis if the reply is sent by other means."""
     global request_count
-    request_count += f != "dump"
+    if f != "dump":
+        request_count += 1
     if f in ("put", "hasty"):
         values.append(value)
         if f == "hasty":

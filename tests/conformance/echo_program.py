@@ -50,10 +50,8 @@ class EchoProgramClient:
     async def invoke(self, op: Op) -> Op:
         self._request_count += 1
         name = self._address.name
-        session, value = (
-            f"{name}/{self._request_count}",
-            await self.send_request(self._address, op.f, op.value),
-        )
+        session = f"{name}/{self._request_count}"
+        value = await self.send_request(self._address, op.f, op.value)
         if op.f == "see":
             self._on_observation(observation("watch", ["before", op.value]))
             asyncio.get_running_loop().call_soon(
@@ -80,7 +78,9 @@ class EchoProgram(ExternalSystem):
         )
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        ports = (f"{name}=127.0.0.1:{it.ports['client']}" for name, it in addresses.items())
+        ports = (
+            f"{name}=127.0.0.1:{address.ports['client']}" for name, address in addresses.items()
+        )
         return LaunchSpec(
             (sys.executable, str(NODE_SCRIPT), node.name, f"{directory}/data", *ports)
         )

@@ -54,7 +54,8 @@ class Api(BaseHTTPRequestHandler):
             status = status if order else 404
         except Exception:
             logging.exception("the request failed")
-            status, order = 500, None
+            status = 500
+            order = None
         body = json.dumps(dict(order or {})).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))

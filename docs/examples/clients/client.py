@@ -10,7 +10,8 @@ import urllib.request
 
 for line in sys.stdin:
     op = json.loads(line)
-    url, body = f"http://{op['address']}/kv/{op['key']}", None
+    url = f"http://{op['address']}/kv/{op['key']}"
+    body = None
     if op["f"] == "write":
         body = json.dumps({"value": op["value"]}).encode()
     request = urllib.request.Request(url, body, method="PUT" if body else "GET")

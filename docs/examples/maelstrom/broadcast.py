@@ -16,8 +16,9 @@ def add_message(message, forward=True):
     if message not in seen:
         seen.add(message)
         messages.append(message)
-        for unacked in unacked_by_peer.values() if forward else ():
-            unacked[message] = True
+        if forward:
+            for unacked in unacked_by_peer.values():
+                unacked[message] = True
 
 
 @node.on("topology")

@@ -28,7 +28,9 @@ def merge(body):
 
 @node.every(0.2)
 def send_state():
-    for peer in () if node.buggy else node.peers:
+    if node.buggy:
+        return
+    for peer in node.peers:
         node.send(peer, {"type": "merge", "elements": sorted(elements)})
 
 

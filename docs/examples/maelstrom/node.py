@@ -22,10 +22,14 @@ class Node:
     """A Maelstrom node. The `init` message sets `id`, and `peers` (the other nodes)."""
 
     def __init__(self):
-        self.id, self.peers = "", []
+        self.id = ""
+        self.peers = []
         self.buggy = "wrong" in sys.argv  # The argument `wrong` enables the seeded bug.
-        self._handlers, self._ticks = {"init": self._init}, []
-        self._last_id, self._buffer, self._waiting = 0, b"", []
+        self._handlers = {"init": self._init}
+        self._ticks = []
+        self._last_id = 0
+        self._buffer = b""
+        self._waiting = []
 
     def on(self, kind):
         """Return a decorator that registers the handler for a message type.
@@ -36,7 +40,7 @@ class Node:
 
     def every(self, seconds):
         """Return a decorator that registers a function to be called periodically."""
-        return lambda function: self._ticks.append([0, seconds, function])
+        return lambda function: self._ticks.append({"last": 0, "period": seconds, "call": function})
 
     def send(self, dest, body):
         """Send a message without waiting for a response."""
@@ -58,13 +62,18 @@ class Node:
     def run(self):
         """Handle messages until stdin is closed."""
         while True:
-            waiting, self._waiting = self._waiting, []
+            waiting = self._waiting
+            self._waiting = []
             for message in waiting or self._read(0.02):
                 self._handle(message["src"], message["body"])
-            for tick in self._ticks if self.id else ():
-                if time.monotonic() > tick[0] + tick[1]:
-                    tick[0] = time.monotonic()
-                    tick[2]()
+            if self.id:
+                self._run_due_ticks()
+
+    def _run_due_ticks(self):
+        for tick in self._ticks:
+            if time.monotonic() > tick["last"] + tick["period"]:
+                tick["last"] = time.monotonic()
+                tick["call"]()
 
     def _init(self, body):
         self.id = body["node_id"]

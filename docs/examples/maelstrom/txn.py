@@ -13,7 +13,8 @@ node = Node()
 
 def apply_txn(txn, data):
     """Return the completed micro-operations of a transaction, and the updated data."""
-    data, results = dict(data), []
+    data = dict(data)
+    results = []
     for f, key, value in txn:
         name = str(key)
         if f == "append":

@@ -17,6 +17,6 @@ class Shopper(weaklink.User):
 @weaklink.eventually(within="3s")
 def every_order_is_stored_with_an_invoice(run: Any) -> None:
     with MongoClient[Any](run.url("db"), timeoutMS=5000) as client:
-        orders = sorted(it["ref"] for it in client.weaklink.orders.find())
+        orders = sorted(order["ref"] for order in client.weaklink.orders.find())
         run.assert_exactly_once("order.ref", orders)
-        assert sorted(it["ref"] for it in client.weaklink.invoices.find()) == orders
+        assert sorted(invoice["ref"] for invoice in client.weaklink.invoices.find()) == orders

@@ -56,7 +56,7 @@ def test_failure_is_returned_and_not_printed(
     assert not result and not result.passed and result.exit_code == EXIT_FAILED
     assert result.failures.keys() == load_failures(Path("results")).keys()
     assert result.runs[0].reproduce in result.summary
-    assert [type(it) for it in events if not isinstance(it, weaklink.SearchNotice)] == [
+    assert [type(event) for event in events if not isinstance(event, weaklink.SearchNotice)] == [
         weaklink.CampaignStarted,
         weaklink.RunFinished,
         weaklink.FailureFound,

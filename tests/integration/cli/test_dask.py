@@ -414,5 +414,5 @@ def test_sweep_finds_the_double_charge_on_a_cluster(dask: LocalDaskCluster, tmp_
     results = json.loads(Path("results/sweeps/shop/sweep.json").read_text())["results"].values()
     failed = [case for case in results if case["status"] != "passed"]
     faults = (case["description"].removeprefix("POST /orders: ") for case in failed)
-    assert sorted(it.split()[0] for it in faults) == ["lose"]
+    assert sorted(fault.split()[0] for fault in faults) == ["lose"]
     assert any(Path("results", case["directory"], "failure.md").is_file() for case in failed)

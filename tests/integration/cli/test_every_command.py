@@ -72,7 +72,9 @@ CASES = {
 
 
 def run_case(command: str, case: Case, directory: Path) -> None:
-    environment = {name: it for name, it in os.environ.items() if not name.startswith("GITHUB_")}
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith("GITHUB_")
+    }
     environment["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     process = subprocess.run(
         ["weaklink", command, *shlex.split(case.arguments)],
@@ -102,7 +104,10 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize(
     "command",
-    [pytest.param(it, marks=[pytest.mark.linux] * (it == "sweep")) for it in sorted(app.commands)],
+    [
+        pytest.param(command, marks=[pytest.mark.linux] if command == "sweep" else [])
+        for command in sorted(app.commands)
+    ],
 )
 def test_command_works(command: str, project: Path, tmp_path: Path) -> None:
     run_case(command, CASES[command], shutil.copytree(project, tmp_path / "copy", symlinks=True))

@@ -52,7 +52,7 @@ def test_gap_makes_run_unknown_and_every_output_has_its_remedy(capsys: Output) -
         "junit.xml",
         "summary.md",
         "results/index.html",
-        *(f"results/latest/{it}" for it in saved),
+        *(f"results/latest/{file_name}" for file_name in saved),
     ):
         text = Path(name).read_text()
         assert GAP.message in text and GAP.remedy in text, name

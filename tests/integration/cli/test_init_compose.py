@@ -61,7 +61,7 @@ def run_cli(*arguments: str, **variables: str) -> subprocess.CompletedProcess[st
 
 
 @pytest.mark.parametrize(
-    "file", sorted({it.name for it in DATA.glob("*.yaml")} - set(UNUSABLE_FILES))
+    "file", sorted({path.name for path in DATA.glob("*.yaml")} - set(UNUSABLE_FILES))
 )
 def test_plan_is_valid(file: str) -> None:
     assert generate_plan(file)["system"]["compose"] == file

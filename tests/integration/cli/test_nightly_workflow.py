@@ -26,12 +26,15 @@ from weaklink.systems import REGISTRY
 
 WORKFLOW = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
 JOBS = WORKFLOW["jobs"]
-SEARCHES = {it["name"]: it["arguments"] for it in JOBS["search"]["strategy"]["matrix"]["include"]}
+SEARCHES = {
+    search["name"]: search["arguments"]
+    for search in JOBS["search"]["strategy"]["matrix"]["include"]
+}
 LIVE_RUN_OVERHEAD = 10 * SECOND  # To start the nodes, read the final state and check the history.
 
 
 def find_step(job: str, text: str) -> dict[str, Any]:
-    (step,) = (it for it in JOBS[job]["steps"] if text in it.get("run", it.get("uses")))
+    (step,) = (step for step in JOBS[job]["steps"] if text in step.get("run", step.get("uses")))
     return step
 
 
@@ -97,7 +100,9 @@ def test_chaos_has_all_plans_for_bundled_systems_and_time_to_run_them_live() -> 
     bundled = {path: plan for path, plan in plans.items() if plan.system.name in REGISTRY}
     for search in ("chaos-sim", "chaos-live"):
         assert sorted(list_plan_files(search)) == sorted(bundled)
-    needed = sum(it.time_limit + it.final_read_delay + LIVE_RUN_OVERHEAD for it in bundled.values())
+    needed = sum(
+        plan.time_limit + plan.final_read_delay + LIVE_RUN_OVERHEAD for plan in bundled.values()
+    )
     assert 0 < needed < parse_duration(parse_search("chaos-live")["max_time"])
 
 
@@ -130,6 +135,6 @@ def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
     shutil.rmtree(workspace)
 
     linked = follow_links(artifact / "index.html")
-    assert [it for it in linked if not (it.exists() and it.is_relative_to(artifact))] == []
+    assert [path for path in linked if not (path.exists() and path.is_relative_to(artifact))] == []
     assert {"failure.md", "report.html"} <= {path.name for path in linked}
     assert re.search(r'<img [^>]*src="[^"]*\.png"', (artifact / "index.html").read_text())

@@ -33,7 +33,8 @@ def old_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.chdir(shutil.copytree(DATA / "results_format_0", tmp_path / "project"))
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])  # For speed.
-    (run_dir,), (tally,) = RESULTS.glob("split/*"), RESULTS.glob("sessions/*")
+    (run_dir,) = RESULTS.glob("split/*")
+    (tally,) = RESULTS.glob("sessions/*")
     last_month = f"{datetime.now(UTC) - timedelta(days=30):%Y-%m-%d}"
     for path in (tally, RESULTS / "failures.json"):
         text = re.sub(r"\d{4}-\d\d-\d\d", last_month, path.read_text())
@@ -55,7 +56,7 @@ def test_saved_plan_is_retried_and_its_failure_keeps_its_issue(
     assert main(["chaos", "split.yaml", "--max-time=1h", "--jobs=1"]) == EXIT_FAILED
     assert caplog.text.count(NOTE) == 1
     (tally,) = load_tallies(RESULTS).values()
-    (group,) = (it for it in load_triage(RESULTS).groups if it.signature in tally.retried)
+    (group,) = (group for group in load_triage(RESULTS).groups if group.signature in tally.retried)
     assert (group.state, group.link) == (ONGOING, ISSUE)
     capsys.readouterr()
     assert main(["github"]) == EXIT_OK

@@ -289,7 +289,8 @@ def test_run_and_recheck_print_their_status_before_explaining(
     for command in (["run", *SPLIT_BRAIN], ["check", "results/latest"]):
         monkeypatch.setattr(budget.TimeBudget, "spent", real_spent)
         assert main(command) == 0
-        (status_line,), rest = printed.pop().splitlines(), capsys.readouterr().out
+        (status_line,) = printed.pop().splitlines()
+        rest = capsys.readouterr().out
         assert status_line.startswith("PASS  ") and "PASS" not in rest
         assert "invalid, as the plan expects" in rest
         assert "linearizable: the verdict is final, but the counterexample" in rest

@@ -17,7 +17,9 @@ from weaklink import Cluster, FaultError, InfrastructureError
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.drivers.process_sim.api import Simulation
 
-PATIENT, IMPATIENT = "/backend/60", "/backend/0.2"  # The API's timeout for calling the database.
+# The number is the API's timeout for calling the database.
+PATIENT = "/backend/60"
+IMPATIENT = "/backend/0.2"
 http = httpx.Client(timeout=60, trust_env=False, verify=False)
 
 

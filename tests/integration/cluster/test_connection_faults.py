@@ -26,7 +26,7 @@ def connect(cluster: Cluster, mode: str) -> None:
 
 
 def wait_for_line(cluster: Cluster, line: str, *services: str) -> None:
-    cluster.run(until=lambda: all(line in cluster.logs(it) for it in services))
+    cluster.run(until=lambda: all(line in cluster.logs(service) for service in services))
 
 
 def test_only_tcp_timers_detect_a_silent_connection(cluster: Cluster) -> None:

@@ -65,7 +65,7 @@ def start_long_run(engine: EngineSession, results: str = "results") -> subproces
     options = ("--time-limit=1h", f"--results-dir={results}")
     process = engine.start("weaklink", "run", "plan.yaml", *options)
     pattern = f"{results}/*/*/web1/node.log"
-    while not any("url:/page" in it.read_text() for it in engine.directory.glob(pattern)):
+    while not any("url:/page" in log.read_text() for log in engine.directory.glob(pattern)):
         assert process.poll() is None, process.communicate()
         time.sleep(0.2)
     return process
@@ -85,9 +85,9 @@ def test_interrupted_run_has_exposed_nothing_and_saves_its_history(engine: Engin
     for container in engine.client.containers.list():
         settings = container.attrs["HostConfig"]
         assert not (settings["PortBindings"] or settings["Privileged"])
-        assert all("/volumes/weaklink-" in it["Source"] for it in container.attrs["Mounts"])
+        assert all("/volumes/weaklink-" in mount["Source"] for mount in container.attrs["Mounts"])
     assert "the partial history is saved in results/plan/" in interrupt(process)
-    assert {it.lstat().st_uid for it in (engine.directory / "results").rglob("*")} == {USER_ID}
+    assert {path.lstat().st_uid for path in (engine.directory / "results").rglob("*")} == {USER_ID}
     assert os.listdir(engine.directory / "data") == [".keep"]
 
 
@@ -154,7 +154,7 @@ def test_only_the_leftovers_of_a_dead_run_are_removed(engine: EngineSession) -> 
     (leftover,) = json.loads(engine.run("weaklink", "doctor", "--json").stdout)["leftovers"]
     assert leftover["counts"]["container"] == len(containers)
     assert leftover["name"] in engine.run("weaklink", "doctor", "--clean").stdout
-    assert not any(leftover["name"] in it for it in engine.list_resources())
+    assert not any(leftover["name"] in resource for resource in engine.list_resources())
     assert set(engine.client.containers.list(all=True)) == containers
     interrupt(living)
     (scratch,) = engine.directory.parent.glob("tmp/weaklink-*")  # Any live run has one.

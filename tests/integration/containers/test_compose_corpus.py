@@ -148,7 +148,9 @@ def test_derived_project_is_valid_and_isolated(
     model = build_compose_system(CORPUS / f"{name}.yaml", **options).container_project
     *builds, derived = derive(model)
 
-    assert {it: model.ports.get(it, {}).get("client") for it in derived["services"]} == ports
+    assert {
+        service: model.ports.get(service, {}).get("client") for service in derived["services"]
+    } == ports
     for build in builds:
         ((_, service),) = build["services"].items()
         assert service["image"].startswith("weaklink-build:")

@@ -106,7 +106,7 @@ def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSessio
     engine.write_files(LEDGER)
     result = engine.run_plan("plan.yaml")
     assert result.exit_code == EXIT_OK
-    applied = {it["fault"]: it["count"] for it in result.evidence["faults"]}
+    applied = {fault["fault"]: fault["count"] for fault in result.evidence["faults"]}
     assert applied == {"http": 1, "fill-disk": 1, "packet": 2, "restart": 1}
     assert (engine.directory / result.directory / "report.html").exists()
     assert "No space left" in (engine.directory / result.directory / "api1/node.log").read_text()
@@ -167,7 +167,9 @@ def test_parallel_fuzzing_passes_correct_service(engine: EngineSession) -> None:
 @on_engines(DOCKER, DOCKER_GROUP, PODMAN, REMOTE_SOCKET)
 def test_doctor_finds_all_container_faults(engine: EngineSession) -> None:
     report = json.loads(engine.run("weaklink", "doctor", "--json").stdout)
-    found = [it["available"] for it in report["features"] if it["group"] == "Containers"]
+    found = [
+        feature["available"] for feature in report["features"] if feature["group"] == "Containers"
+    ]
     assert found == [True] * 5
 
 

@@ -25,7 +25,9 @@ MONGODB_PAGE = b"HTTP/1.0 200 OK\r\n\r\nIt looks like you are trying to access M
 def test_protocol_is_identified(replies: dict[bytes, bytes], protocol: str) -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = await reader.read(4096)
-        writer.write(b"".join(it for start, it in replies.items() if request.startswith(start)))
+        writer.write(
+            b"".join(reply for start, reply in replies.items() if request.startswith(start))
+        )
         writer.close()
 
     async def identify() -> str:

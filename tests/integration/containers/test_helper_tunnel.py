@@ -155,11 +155,11 @@ def test_image_has_the_modules_that_its_dockerfile_imports(image: Path) -> None:
 
 def describe_tree(root: Path) -> dict[Path, object]:
     return {
-        it.relative_to(root): it.readlink()
-        if it.is_symlink()
-        else (it.stat().st_mode, it.is_file() and it.read_bytes())
-        for it in root.rglob("*")
-        if "results" not in it.parts
+        path.relative_to(root): path.readlink()
+        if path.is_symlink()
+        else (path.stat().st_mode, path.is_file() and path.read_bytes())
+        for path in root.rglob("*")
+        if "results" not in path.parts
     }
 
 
@@ -171,7 +171,9 @@ def test_uploads_follow_random_changes(helper: HelperConnection, tmp_path: Path)
     uploader = FileUploader(helper, str(prefix))
     copy = Path(f"{prefix}{source}")
     for size in range(150):
-        parents = [it for it in sorted(source.rglob("[ab]")) if it.is_dir() and not it.is_symlink()]
+        parents = [
+            path for path in sorted(source.rglob("[ab]")) if path.is_dir() and not path.is_symlink()
+        ]
         path = random.choice([source, *parents]) / random.choice("ab")
         helper_main.mirror("/nonexistent", str(path), ())
         match random.choice(["directory", "directory", "file", "link", "nothing"]):

@@ -75,7 +75,8 @@ def describe_project(engine: EngineSession) -> dict[str, Any]:
         paths = sorted(engine.directory.glob("cache-data/*/*"))
         assert paths
         description = {
-            k: (*it, [path.read_bytes() for path in paths]) for k, it in description.items()
+            k: (*details, [path.read_bytes() for path in paths])
+            for k, details in description.items()
         }
     return description
 
@@ -102,7 +103,8 @@ def test_runs_leave_the_users_project_unchanged(engine: EngineSession) -> None:
             assert container.exec_run(["sh", "-c", script]).exit_code == 0
         if engine.situation in (REMOTE_SOCKET, REMOTE_TCP):  # It has mounted the engine's path.
             engine.run_compose("cp", "cache:/data/.", "cache-data")
-        project, resources = describe_project(engine), engine.list_resources()
+        project = describe_project(engine)
+        resources = engine.list_resources()
         assert len(project) == 2
 
         def assert_unchanged() -> None:
@@ -135,7 +137,7 @@ def test_killing_the_controller_cancels_a_build(engine: EngineSession) -> None:
     engine.write_files({"compose.yaml": compose_file, "plan.yaml": PLAN, "Dockerfile": dockerfile})
     resources = engine.list_resources()
     process = engine.start("weaklink", "run", "plan.yaml")
-    while not any(it.endswith(" sleep 3600") for it in engine.list_resources()):
+    while not any(resource.endswith(" sleep 3600") for resource in engine.list_resources()):
         assert process.poll() is None
         time.sleep(0.1)
     assert kill_during_run(process, 0)

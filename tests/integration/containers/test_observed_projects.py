@@ -112,7 +112,11 @@ def test_init_sees_through_a_proxy_and_a_custom_image(engine: EngineSession) -> 
     }
     assert plan["system"]["variables"] == {"A_PASSWORD": "${A_PASSWORD:-}"}
     assert plan["workload"]["operations"]["root"]["service"] == "gateway"
-    assert {it["targets"] for it in plan["nemesis"]} == {"gateway.one", "backend.one", "db.one"}
+    assert {fault["targets"] for fault in plan["nemesis"]} == {
+        "gateway.one",
+        "backend.one",
+        "db.one",
+    }
 
 
 @on_engines(DOCKER)
@@ -174,7 +178,7 @@ def test_failed_command_keeps_the_logs_of_the_services(engine: EngineSession) ->
     engine.write_files(SHOP | {"compose.yaml": f"services: {{web: {{{SERVER}, ports: [8000]}}}}"})
     result = engine.run("weaklink", "sweep", "compose.yaml", *SWEEP)
     pattern = result.stderr.partition("The services' logs: ")[2].strip()
-    assert any("code 501" in it.read_text() for it in engine.directory.glob(pattern))
+    assert any("code 501" in log.read_text() for log in engine.directory.glob(pattern))
 
 
 CARELESS_APP = """
@@ -263,7 +267,7 @@ def test_work_that_gets_no_fault_or_no_comparison_is_reported(engine: EngineSess
     for text in untested:
         assert text in output
     assert "hosts: [email-host.example], stub: smtp" in output
-    ignored = (f"--ignore={it}" for it in ("cron.*", "omnibus.*", "app.volume-files"))
+    ignored = (f"--ignore={pattern}" for pattern in ("cron.*", "omnibus.*", "app.volume-files"))
     output = engine.run(*sweep, *ignored, *scenario).stderr
     for text in untested:
         assert text not in output

@@ -8,9 +8,9 @@ from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSe
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 PROJECT = {
-    it.name: it.read_text()
-    for it in Path(__file__).with_name("undeclared_port").iterdir()
-    if it.is_file()
+    path.name: path.read_text()
+    for path in Path(__file__).with_name("undeclared_port").iterdir()
+    if path.is_file()
 }
 # For each request, `back` opens a new port, to which `front` connects at once.
 LATE_PORTS = """

@@ -74,7 +74,8 @@ def wait_for_datagrams(count: int) -> None:
 
 
 def check_overflow() -> None:
-    link, count = DelayedLoopback(MS), 150_000  # More than the largest receive buffer holds.
+    link = DelayedLoopback(MS)
+    count = 150_000  # More than the largest receive buffer holds.
     link.process.send_signal(signal.SIGSTOP)
     try:
         send_datagrams(count)

@@ -48,7 +48,8 @@ class Handler(BaseHTTPRequestHandler):
         return (200, {"job": jobs.pop(0)}) if jobs else (404, {"error": "empty"})
 
     def increment(self, body: None) -> tuple:
-        counter["value"] += not should_inject_bug("counter")
+        if not should_inject_bug("counter"):
+            counter["value"] += 1
         return 200, {"value": counter["value"]}
 
     def value(self, body: None) -> tuple:

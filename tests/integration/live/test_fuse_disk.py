@@ -316,7 +316,8 @@ def test_random_writes_and_syncs_match_reference_model(disk: FuseDiskMount) -> N
         elif action == "rename":
             other = rng.choice([chunk for chunk in "abc" if chunk != name])
             path.rename(disk.data_dir / other)
-            current[other], durable[other] = current.pop(name), durable.pop(name)
+            current[other] = current.pop(name)
+            durable[other] = durable.pop(name)
         assert read_data_files(disk) == current
     disk.power_fail()
     assert read_data_files(disk) == durable

@@ -118,7 +118,7 @@ def test_listening_ports_are_listed_while_process_runs() -> None:
         bound_only.bind(("127.0.0.1", 0))
         with socket.create_connection(server.getsockname()) as client:
             open_ports = read_listening_ports()
-            own = {it.getsockname()[1] for it in (server, bound_only, client)}
+            own = {sock.getsockname()[1] for sock in (server, bound_only, client)}
             assert own & query_listening_ports() == {server.getsockname()[1]}
             assert server.getsockname()[1] in open_ports
             assert open_ports.isdisjoint((bound_only.getsockname()[1], client.getsockname()[1]))

@@ -13,7 +13,10 @@ from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespa
 @pytest.mark.live
 @pytest.mark.parametrize(
     "database",
-    [pytest.param(it, marks=pytest.mark.needs(f"system: {it}")) for it in ("postgres", "galera")],
+    [
+        pytest.param(system, marks=pytest.mark.needs(f"system: {system}"))
+        for system in ("postgres", "galera")
+    ],
 )
 def test_row_count_rejects_only_operations_that_should_change_rows(database: str) -> None:
     services = {
@@ -36,7 +39,10 @@ def test_row_count_rejects_only_operations_that_should_change_rows(database: str
 @pytest.mark.live
 @pytest.mark.parametrize(
     "database",
-    [pytest.param(it, marks=pytest.mark.needs(f"system: {it}")) for it in ("postgres", "galera")],
+    [
+        pytest.param(system, marks=pytest.mark.needs(f"system: {system}"))
+        for system in ("postgres", "galera")
+    ],
 )
 def test_expect_compares_the_rows_of_a_statement(database: str) -> None:
     tables = {"sql": "create table notes (id int)", "oneshot": True, "depends_on": "db"}

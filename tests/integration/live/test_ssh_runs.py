@@ -73,7 +73,7 @@ def sshd(
 @pytest.mark.parametrize(
     "group",
     [
-        pytest.param(group, marks=[pytest.mark.slow] * (group == "runs"))
+        pytest.param(group, marks=[pytest.mark.slow] if group == "runs" else [])
         for group in CONFORMANCE_CHECKS
     ],
 )
@@ -215,7 +215,8 @@ def test_unresponsive_host_is_declared_lost_after_timeout(
 def test_port_in_use_on_remote_host_is_reported(
     sshd: SshTestServers, tmp_path: Path, ports: list[int]
 ) -> None:
-    taken, address = ports[10], sshd.addresses[0]  # The first port of n1, after nine link ports.
+    taken = ports[10]  # The first port of n1, after nine link ports.
+    address = sshd.addresses[0]
     bind = f"import socket; s = socket.create_server(('{address}', {taken})); input()"
     command = ["ip", "netns", "exec", sshd.namespaces[0], sys.executable, "-c", bind]
     with subprocess.Popen(command, stdin=subprocess.PIPE) as squatter:

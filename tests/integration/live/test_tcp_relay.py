@@ -112,7 +112,8 @@ async def connect_nodes() -> AsyncIterator[tuple[TcpRelayFabric, Streams, Stream
     """Yield the relays, and the streams of n2 and n1 for one connection."""
     accepted: asyncio.Future[Streams] = asyncio.get_running_loop().create_future()
     async with start_relays(lambda *streams: accepted.set_result(streams)) as fabric:
-        client, server = await connect_through_relay(fabric, "n2"), await accepted
+        client = await connect_through_relay(fabric, "n2")
+        server = await accepted
         await asyncio.sleep(0.05)  # The kernel's timestamps are coarse.
         with contextlib.closing(client[1]), contextlib.closing(server[1]):
             yield fabric, client, server

@@ -62,7 +62,9 @@ class Handler(BaseHTTPRequestHandler):
             return self.respond(302, sorted(credentials), [("Location", "/login?next=/")])
         remaining_requests[credentials] -= 1
         if self.command == "GET":
-            return self.respond(200, [{"id": id, "receipt": it} for id, it in receipts.items()])
+            return self.respond(
+                200, [{"id": id, "receipt": receipt} for id, receipt in receipts.items()]
+            )
         receipt = issue("Receipt")
         if sys.argv[3] == "correct" or form["id"] != "order-1":
             receipts[form["id"]] = receipt

@@ -96,7 +96,9 @@ def test_correct_shop_passes_although_its_sessions_expire(run_shop: RunShop, dri
     run = run_shop(driver)
     assert run.exit_code == 0, run.output
     events = map(json.loads, run.read("history.jsonl").splitlines())
-    outcomes = [it["type"] for it in events if it["f"] == "order" and it["type"] != "invoke"]
+    outcomes = [
+        event["type"] for event in events if event["f"] == "order" and event["type"] != "invoke"
+    ]
     assert {"ok", "info"} <= set(outcomes)
     assert "ok" in outcomes[outcomes.index("info") :]
     assert any(b"issued <secret-" in data for data in run.files.values())

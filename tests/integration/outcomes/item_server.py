@@ -21,7 +21,7 @@ class Handler(BaseHTTPRequestHandler):
         quirks = sys.argv[2].split("+") if item % 4 == 0 else []
         if "drop" not in quirks:
             ITEMS.append(item)
-        status = next((int(it) for it in quirks if it.isdecimal()), 201)
+        status = next((int(quirk) for quirk in quirks if quirk.isdecimal()), 201)
         self.reply(status, {"errors": ["no receipt"] if "warn" in quirks else []}, "/login")
 
     def do_GET(self) -> None:

@@ -48,13 +48,17 @@ def run(directory: Path, mode: str, workload: str | dict[str, Any], **keys: Any)
 
 
 def list_problems(result: RunResult) -> dict[str, str]:
-    return {name: it.verdict for name, it in result.results.items() if it.verdict != "valid"}
+    return {
+        name: check.verdict for name, check in result.results.items() if check.verdict != "valid"
+    }
 
 
 def find_suggested_line(result: RunResult, keyword: str) -> str:
     assert list_problems(result) == {"operation-assertions": "unknown"}
     (finding,) = result.results["operation-assertions"].findings
-    return str(next(it for it in re.findall("`(.*?)`", finding.remedy) if keyword in it))
+    return str(
+        next(snippet for snippet in re.findall("`(.*?)`", finding.remedy) if keyword in snippet)
+    )
 
 
 @pytest.mark.parametrize(

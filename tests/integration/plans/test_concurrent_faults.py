@@ -66,7 +66,8 @@ def test_leader_is_killed_on_time_during_a_removal(tmp_path: Path) -> None:
         "kill, targets: leader, at: 2120ms, duration: 300ms",
     )
     events = run_passing(plan, tmp_path)
-    (kill,), (shrink,) = select(events, "kill"), select(events, "shrink")
+    (kill,) = select(events, "kill")
+    (shrink,) = select(events, "shrink")
     assert kill.invoked_at == 2120 * MS and kill.state == "installed" and is_during(kill, shrink)
     assert run_passing(plan, tmp_path) == events
 
@@ -74,7 +75,10 @@ def test_leader_is_killed_on_time_during_a_removal(tmp_path: Path) -> None:
 def test_bundled_plan_kills_leaders_during_removals_and_additions(tmp_path: Path) -> None:
     events = run_passing(load_plan(find_bundled_plan("raft-reconfigure-kill")), tmp_path)
     kills = [kill for kill in select(events, "kill") if kill.state == "installed"]
-    assert {it.f for it in events for kill in kills if is_during(kill, it)} == {"shrink", "grow"}
+    assert {event.f for event in events for kill in kills if is_during(kill, event)} == {
+        "shrink",
+        "grow",
+    }
 
 
 def test_end_of_run_heals_the_fault_that_blocks_a_pending_addition(tmp_path: Path) -> None:
@@ -166,7 +170,8 @@ def test_slow_start_of_a_program_delays_only_faults_on_its_node(tmp_path: Path) 
         concurrency=1,
     )
     events = run_passing(plan, tmp_path / "results")
-    (kill,), (packet,) = select(events, "kill"), select(events, "start-packet")
+    (kill,) = select(events, "kill")
+    (packet,) = select(events, "start-packet")
     restarted = select(events, "restarted")[0]
     assert is_during(packet, restarted) and not packet.delay
     assert (kill.state, kill.delayed_by) == ("installed", "restart")
@@ -194,7 +199,7 @@ def test_unrelated_fault_does_not_end_the_wait_for_a_start(
         ],
         driver=driver,
     )
-    _, start = [it for it in run_passing(plan, tmp_path) if it.nodes == ("n1",)]
+    _, start = [event for event in run_passing(plan, tmp_path) if event.nodes == ("n1",)]
     assert start.completed_at and start.completed_at - start.invoked_at >= 2 * SECOND
 
 
@@ -236,7 +241,9 @@ def test_fault_must_reach_its_targets(fault: str, problem: str | None, tmp_path:
     options = RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES)
     findings = run_plan(plan, options).results["faults-applied"].findings
     assert len(findings) == bool(problem)
-    assert all(str(problem) in it.message and "doctor" not in it.remedy for it in findings)
+    assert all(
+        str(problem) in finding.message and "doctor" not in finding.remedy for finding in findings
+    )
 
 
 def make_slow_restart_plan(recovery: str, *faults: str) -> Plan:
@@ -262,7 +269,7 @@ def test_pause_does_not_count_toward_the_startup_timeout(tmp_path: Path) -> None
         "pause, targets: n3, at: 1200ms, duration: 200ms",
         "pause, targets: n1, at: 2s, duration: 4s",
     )
-    _, start, _, resume = [it for it in run_passing(plan, tmp_path) if it.nodes == ("n1",)]
+    _, start, _, resume = [event for event in run_passing(plan, tmp_path) if event.nodes == ("n1",)]
     assert is_during(resume, start)
 
 
@@ -282,4 +289,6 @@ def test_start_that_hangs_fails_after_the_last_pause(node: str, tmp_path: Path) 
         f"pause, targets: {node}, at: 2s, duration: 60s",
     )
     result = run_plan(plan, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
-    assert [it.code for it in result.results["node-crashes"].findings] == ["node-start-timeout"]
+    assert [finding.code for finding in result.results["node-crashes"].findings] == [
+        "node-start-timeout"
+    ]

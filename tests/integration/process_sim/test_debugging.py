@@ -255,7 +255,9 @@ def test_django_tutorial_finds_replays_and_fixes_a_double_charge(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     page = ROOT / "docs/tutorials/django-celery-shop.md"
-    create, install, smoke, run, debug = (it.line for it in COMMANDS if it.page == page)
+    create, install, smoke, run, debug = (
+        command.line for command in COMMANDS if command.page == page
+    )
     save_examples(page, tmp_path)
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
 

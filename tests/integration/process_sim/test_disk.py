@@ -117,7 +117,8 @@ def count_lost_commits(directory: Path, mode: str, synchronous: str, changes: in
     log = directory / "log"
     world = ProcessSimulator(1, ["n1"])
     host = world.hosts["n1"]
-    host.node_dir, host.disk = str(directory), DurabilityTracker(directory / "data")
+    host.node_dir = str(directory)
+    host.disk = DurabilityTracker(directory / "data")
     try:
         command = [sys.executable, "-c", SQLITE_COMMIT_LOOP, str(store), mode, synchronous]
         process = world.start("n1", command, {}, log_path=str(log))

@@ -30,7 +30,8 @@ open("new", "w").close(), os.mkdir("folder")
 with open("written", "w") as file:
     time.sleep(2), file.write("x")
 time.sleep(3), open("touched", "w").close(), time.sleep(1), os.utime("touched")
-ages = [round(time.time() - os.path.getmtime(it)) for it in ("new", "folder", "written", "touched")]
+names = ("new", "folder", "written", "touched")
+ages = [round(time.time() - os.path.getmtime(name)) for name in names]
 print(ages == [6, 6, 4, 0] or ages)
 """,
     "a child that is not simulated does not time out": """

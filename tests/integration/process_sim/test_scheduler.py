@@ -25,7 +25,8 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.shrinker import MAX_SCHEDULE_CHOICES, shrink_schedule_choices
 
-ACTORS, STEPS = 3, 4  # STEPS is per actor.
+ACTORS = 3
+STEPS = 4  # Per actor.
 # For each depth, a race: pairs of (actor, step) that must all occur in the given order.
 RACES = {
     1: [((1, 3), (0, 0))],

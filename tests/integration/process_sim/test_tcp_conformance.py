@@ -69,7 +69,7 @@ def observe_linux_with_retries(expected: Mapping[int, Observations]) -> dict[int
 @pytest.mark.timeout(900)
 @pytest.mark.needs("hosts: namespaces")
 @pytest.mark.skipif(
-    "tcp_rto_max_ms" not in select_tcp_sysctls([it.name for it in IPV4_SYSCTL_DIR.glob("*")]),
+    "tcp_rto_max_ms" not in select_tcp_sysctls([path.name for path in IPV4_SYSCTL_DIR.glob("*")]),
     reason="before Linux 6.15, nodes lack the TCP settings of the recording",
 )
 def test_simulation_matches_real_sockets(pytestconfig: pytest.Config) -> None:

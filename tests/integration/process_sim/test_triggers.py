@@ -125,7 +125,8 @@ def test_a_program_that_renames_its_file_into_place_passes(driver, trigger):
 
 def test_same_seed_and_explicit_faults_reproduce_trigger_times():
     plan = make_store_plan({"writes": "value"})
-    (_, first), (_, second) = run_with_history(plan), run_with_history(plan)
+    _, first = run_with_history(plan)
+    _, second = run_with_history(plan)
     assert first.ops == second.ops
     _, fixed = run_with_history(replace(plan, nemesis=extract_applied_faults(plan, first)))
     # The controller wakes at different times, so rounding shifts some timestamps by nanoseconds.

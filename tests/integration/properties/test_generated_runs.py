@@ -115,7 +115,8 @@ def deploy_sql(scenario: Scenario, directory: Path) -> Deployment:
         "list": "generate_series(1, 2 + (select count(*) from orders)) as id",
     }[scenario.form]
     has_columns = scenario.shape == "objects" or scenario.mistake == "extra column"
-    query = {"sql": "select " + "'new' as state, " * has_columns + source}
+    extra_column = "'new' as state, " if has_columns else ""
+    query = {"sql": f"select {extra_column}{source}"}
     return Deployment({"postgres": {"setup": setup}}, _add_id(scenario, operation, "id"), query)
 
 
@@ -153,7 +154,8 @@ def deploy_redis(scenario: Scenario, directory: Path) -> Deployment:
         f"end return {result}"
     )
     rows = [[str(row.id), row.request, row.since, row.until] for row in scenario.queried_rows]
-    query = {"redis": ["EVAL", read, 0, json.dumps(rows), *["{order.id}"] * scenario.is_lookup]}
+    lookup_arguments = ["{order.id}"] if scenario.is_lookup else []
+    query = {"redis": ["EVAL", read, 0, json.dumps(rows), *lookup_arguments]}
     return Deployment({"redis": {}}, _add_id(scenario, operation, "@"), query)
 
 
@@ -210,7 +212,7 @@ def draw_run(protocol: str, seed: int) -> tuple[Scenario, set[str]]:
             protocol,
             seed,
             marks=[pytest.mark.needs(*REQUIREMENTS[protocol])]
-            + [pytest.mark.real] * (seed >= QUICK_RUN_COUNT),
+            + ([pytest.mark.real] if seed >= QUICK_RUN_COUNT else []),
         )
         for protocol, count in RUN_COUNTS.items()
         for seed in range(count)

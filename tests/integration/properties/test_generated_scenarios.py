@@ -172,7 +172,8 @@ def test_verdicts_agree_with_the_oracle(seeds: Seeds) -> None:
         counts.update([outcome, scenario.behavior, scenario.mistake, (scenario.behavior, verdict)])
         for feature in ("form", "kind", "id_type", "shape", "occurs", "id_pool", *FLAGS):
             counts[feature, getattr(scenario, feature), verdict] += 1
-        counts["ambiguous"] += len({outcome.split()[0] for outcome in acceptable}) > 1
+        if len({outcome.split()[0] for outcome in acceptable}) > 1:
+            counts["ambiguous"] += 1
 
     assert counts["ambiguous"] < len(SEEDS) / 100
     features: dict[str, Any] = dict.fromkeys(FLAGS, (False, True)) | {

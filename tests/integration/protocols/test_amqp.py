@@ -86,9 +86,11 @@ async def declare(channel: Any, name: str, arguments: object = None, exchange: s
 
 
 async def drain(channel: Any, name: str, at_least: int = 0) -> list[Any]:
-    queue, messages = await channel.get_queue(name), list[Any]()
+    queue = await channel.get_queue(name)
+    messages: list[Any] = []
     while (message := await queue.get(no_ack=True, fail=False)) or len(messages) < at_least:
-        messages += [message] if message else []
+        if message:
+            messages.append(message)
     return messages
 
 
@@ -101,7 +103,8 @@ async def publish(channel: Any, key: str, body: str) -> str:
 
 
 async def work(channel: Any, name: str) -> None:
-    raw, deliveries = await channel.get_underlay_channel(), asyncio.Queue[Any]()
+    raw = await channel.get_underlay_channel()
+    deliveries = asyncio.Queue[Any]()
     own = (await raw.queue_declare(exclusive=True)).queue
     await raw.basic_get(own)
     await publish(channel, own, "a")
@@ -113,7 +116,10 @@ async def work(channel: Any, name: str) -> None:
 
 
 async def overflow(channel: Any, name: str) -> list[str]:
-    messages = [(f"{name}.full", it * 300_000) if it in "bd" else (name, it) for it in "abcdef"]
+    messages = [
+        (f"{name}.full", letter * 300_000) if letter in "bd" else (name, letter)
+        for letter in "abcdef"
+    ]
     return await asyncio.gather(*(publish(channel, *message) for message in messages))
 
 
@@ -146,11 +152,11 @@ def test_steps_agree_with_the_firehose_trace(server_port: int, run_scenario: Run
     with decoding_proxy(server_port) as (port, transcripts):
         run_scenario(port, "work", "jobs")
     events = transcripts[0].events
-    steps = [it[1] for it in events if it[0] == "request" and it[2] != "setup"]
+    steps = [event[1] for event in events if event[0] == "request" and event[2] != "setup"]
     own = [f"{verb} amq.gen-*" for verb in ("get", "publish", "get", "reject")]
     assert steps == [*own, "publish jobs", "ack jobs"]
-    replies = [str(it[1]) for it in events if it[0] == "reply" and not it[3]]
-    messages = [it for it in replies if it.startswith(("publish", "get", "deliver"))]
+    replies = [str(event[1]) for event in events if event[0] == "reply" and not event[3]]
+    messages = [reply for reply in replies if reply.startswith(("publish", "get", "deliver"))]
     for label, traced in zip(messages, call(server_port, drain, "trace", 4), strict=True):
         verb, _, queue = traced.routing_key.partition(".")
         line = f"{verb} {queue or traced.headers['routing_keys'][0]}"
@@ -180,7 +186,10 @@ def test_closed_channel_equals_a_consumer_timeout(
     def observe(port: int, scenario: str) -> list[Any]:
         call(server_port, declare, "jobs")
         error = re.sub(r"\d+ ms", "", run_scenario(port, scenario, "jobs"))
-        return [error, [(it.body, it.redelivered) for it in call(server_port, drain, "jobs")]]
+        return [
+            error,
+            [(message.body, message.redelivered) for message in call(server_port, drain, "jobs")],
+        ]
 
     def choose_error(request: Request) -> str:
         return "".join(request.errors) if request.label == "ack jobs" else ""

@@ -35,7 +35,9 @@ def choose_error(request: Request) -> str:
 
 def post_with_httpx(protocol: str, port: int, size: int, paths: list[str]) -> list[list[object]]:
     with httpx.Client(http1=protocol == "http", http2=True, trust_env=False, timeout=60) as client:
-        replies = [client.post(f"http://127.0.0.1:{port}{it}", content=bytes(size)) for it in paths]
+        replies = [
+            client.post(f"http://127.0.0.1:{port}{path}", content=bytes(size)) for path in paths
+        ]
     return [[reply.status_code, reply.headers.get("retry-after")] for reply in replies]
 
 
@@ -59,7 +61,9 @@ def test_injected_status_equals_the_real_one(
         log = server.stdout.read().splitlines()
 
     assert results == [[503, None], [200, None], [429, "1"]] * 2
-    labels = [label for it in transcripts for label in it.labels if "fake" not in label]
+    labels = [
+        label for transcript in transcripts for label in transcript.labels if "fake" not in label
+    ]
     assert sorted(labels) == sorted(log)
     assert protocol == "http" or len(transcripts) == 1
 

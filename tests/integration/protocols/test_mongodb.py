@@ -108,7 +108,9 @@ def test_labels_agree_with_the_profiler(db: Any, port: int, use_client: Callable
         name = "update" if entry["op"] == "update" else next(iter(entry["command"]))
         logged.append(f"{name} {entry['ns'].removeprefix('shop.')}")
 
-    requests = [it for transcript in transcripts for it in transcript.events if it[0] == "request"]
+    requests = [
+        event for transcript in transcripts for event in transcript.events if event[0] == "request"
+    ]
     assert sorted(str(label) for _, label, kind in requests if kind != "setup") == sorted(logged)
 
 

@@ -72,7 +72,7 @@ def run(request: pytest.FixtureRequest, server: SqlServer, run_node: Callable[..
                 results = run_node("sql.js", f"mysql://app@127.0.0.1:{port}/shop", *statements)
             else:
                 results = run_asyncmy(port, statements, "app")
-        assert [it.connection.stop_reason for it in transcripts] == [""]
+        assert [transcript.connection.stop_reason for transcript in transcripts] == [""]
         return results
 
     return run_statements
@@ -80,7 +80,9 @@ def run(request: pytest.FixtureRequest, server: SqlServer, run_node: Callable[..
 
 def inject_once(label: str, error: str) -> ErrorChooser:
     errors = iter([error])
-    return lambda it: next(errors, "") if it.label == label and error in it.errors else ""
+    return lambda request: (
+        next(errors, "") if request.label == label and error in request.errors else ""
+    )
 
 
 def test_labels_agree_with_the_log(run: Runner, server: SqlServer) -> None:

@@ -49,7 +49,8 @@ def run_psycopg(url: str, statements: Sequence[str]) -> Iterator[object]:
 
 
 async def run_asyncpg(url: str, statements: Sequence[str]) -> list[object]:
-    connection, results = await asyncpg.connect(url, statement_cache_size=0), list[object]()
+    connection = await asyncpg.connect(url, statement_cache_size=0)
+    results: list[object] = []
     for sql in statements:
         try:
             results.append([row[0] for row in await connection.fetch(sql)])
@@ -69,7 +70,7 @@ def run(request: pytest.FixtureRequest, server: SqlServer, run_node: Callable[..
                 results = asyncio.run(run_asyncpg(URL.format(port), statements))
             else:
                 results = list(run_psycopg(URL.format(port), statements))
-        assert [it.connection.stop_reason for it in transcripts] == [""]
+        assert [transcript.connection.stop_reason for transcript in transcripts] == [""]
         return results
 
     return run_statements

@@ -126,10 +126,12 @@ def test_command_tables_agree_with_the_server(admin: Any) -> None:
 def test_labels_agree_with_the_slow_log(admin: Any, port: int, send: Sender) -> None:
     with decoding_proxy(port) as (proxy, transcripts):
         send(proxy, "HSET cart a b; HGETALL cart; BLPOP jobs 0; PUBLISH news x; GET n")
-    logged = [" ".join(it["command"].decode().split()[:2]) for it in admin.slowlog_get(5)][::-1]
+    oldest_first = reversed(admin.slowlog_get(5))
+    logged = [" ".join(entry["command"].decode().split()[:2]) for entry in oldest_first]
 
     assert transcripts[0].labels[-5:] == logged
-    assert [it[1] for it in transcripts[0].events if it[0] == "end"] == transcripts[0].labels
+    ended_labels = [event[1] for event in transcripts[0].events if event[0] == "end"]
+    assert ended_labels == transcripts[0].labels
 
 
 @pytest.mark.parametrize("error", ["read-only", "loading"])

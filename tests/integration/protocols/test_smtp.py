@@ -63,6 +63,9 @@ def test_injected_error_equals_real_one(client: str, run_node: Callable[..., Any
     real, transcripts = converse(send, failing)
     injected, _ = converse(send, healthy, "451")
 
-    assert [label for it in transcripts for label in it.labels] == ["DATA", "end of DATA"] * 2
+    assert [label for transcript in transcripts for label in transcript.labels] == [
+        "DATA",
+        "end of DATA",
+    ] * 2
     assert injected == real and 451 in real[0]
     assert healthy.recipients == failing.recipients == ["second@example.com"]

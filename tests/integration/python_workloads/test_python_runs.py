@@ -43,7 +43,7 @@ class Shopper(weaklink.User):
 
 @weaklink.eventually(within="1s", settle="0s")
 def stored_once(run):
-    run.assert_exactly_once("order.ref", [it["ref"] for it in run.http.get("/orders").json()])
+    run.assert_exactly_once("order.ref", [row["ref"] for row in run.http.get("/orders").json()])
 """
 
 
@@ -184,7 +184,9 @@ def test_lost_orders_are_found_replayed_and_checked_without_the_module(
 ) -> None:
     result = run_shop(tmp_path, bug="volatile", nemesis=KILL)
 
-    assert [it.code for it in result.results["stored_once"].findings] == ["property-items-missing"]
+    assert [finding.code for finding in result.results["stored_once"].findings] == [
+        "property-items-missing"
+    ]
     assert result.replay and result.replay.status == "identical"
     saved = read_saved_text(result)
     assert 'order {"ref": 1, "id": "order-0"} was acknowledged' in saved
@@ -213,7 +215,9 @@ def test_workload_without_properties_passes_only_if_it_checks_results(
     code = code.replace(request, f"response = {request}; {statement}").replace("weight=3", "")
     result = run_shop(tmp_path, code)
 
-    assert [it.code for check in result.results.values() for it in check.findings] == codes
+    assert [
+        finding.code for check in result.results.values() for finding in check.findings
+    ] == codes
     assert (result.exit_code == EXIT_OK) == (not codes)
 
 
@@ -222,7 +226,9 @@ def test_workload_that_runs_out_of_data_is_not_blamed_on_the_system(tmp_path: Pa
     code = SHOPPER.replace("self.unique()", "next(REFS)")
     result = run_shop(tmp_path, f"{code}REFS = iter(range(1, 6))", nemesis=KILL)
 
-    verdicts = {name: it.verdict for name, it in result.results.items() if it.verdict != "valid"}
+    verdicts = {
+        name: check.verdict for name, check in result.results.items() if check.verdict != "valid"
+    }
     assert verdicts["operation-assertions"] == "unknown" and "invalid" not in verdicts.values()
     assert "StopIteration" in str(result.results["operation-assertions"].message)
 
@@ -244,7 +250,9 @@ def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -
 
     assert result.exit_code == EXIT_OK, (result.error, result.results)
     (history,) = histories
-    outcomes = {(it.outcome, it.last_op.code) for it in history.calls if it.invoke.f == "order"}
+    outcomes = {
+        (call.outcome, call.last_op.code) for call in history.calls if call.invoke.f == "order"
+    }
     assert outcomes >= {("ok", None), ("fail", "unavailable"), ("info", "connection-lost")}
 
 

@@ -63,7 +63,7 @@ def test_headers_reach_every_request_and_are_not_saved(monkeypatch: pytest.Monke
     counted = {"name": "counted", "eventually": [{"get": "/takings"}, count]}
     plan = {"workload": workload, "properties": [counted, EXAMPLE["properties"][0]]}
     assert run_shop({"LOGIN": "${TENANT_SECRET}"}, **plan) == EXIT_OK
-    saved = b"".join(it.read_bytes() for it in Path("results").rglob("*") if it.is_file())
+    saved = b"".join(path.read_bytes() for path in Path("results").rglob("*") if path.is_file())
     assert b"X-Tenant" in saved
     assert b"maple-" not in saved and b"example-4f9a1c7e" not in saved
 

@@ -64,7 +64,7 @@ http.post("/publish")
 assert b" 200" in poll.readline()
 """
     lines, _ = run_session(tmp_path, execute, workload=make_workload(tmp_path, code))
-    assert [it for it in lines if it != "GET /poll 202"] == [
+    assert [line for line in lines if line != "GET /poll 202"] == [
         "POST /big 201",
         "POST /graphql mutation Pay 201",
         "POST /java 201",
@@ -85,7 +85,7 @@ def test_only_failed_members_are_retried_and_a_stopped_teardown_is_never_sent(
 if posted := http.get("/posted").json():
     sys.exit(" ".join(sorted(posted)))
 pair = send("POST /pair"), send("POST /pair/flaky")
-assert [it.readline().split()[1] for it in pair] == [b"201", b"503"]
+assert [reply.readline().split()[1] for reply in pair] == [b"201", b"503"]
 http.post("/teardown")
 """
 

@@ -54,7 +54,7 @@ def run_workload(directory: Path, driver: str, workload: Any) -> Any:
     assert len({op.value["n"] for op in orders}) == len(orders)
     assert orders[-1].process != orders[-2].process
     steps = [str(op.value) for op in history if op.f == "step"]
-    assert any("POST /orders" in it and "clients" in it for it in steps)
+    assert any("POST /orders" in step and "clients" in step for step in steps)
     return lines
 
 

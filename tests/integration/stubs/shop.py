@@ -27,7 +27,9 @@ class Api(BaseHTTPRequestHandler):
             logging.info(f"accepted order {order}")
         elif self.path == "/confirm":
             DUE_TIMES.pop(order, None)
-        elif order := next((it for it, due in DUE_TIMES.items() if due < time.monotonic()), None):
+        elif order := next(
+            (order_id for order_id, due in DUE_TIMES.items() if due < time.monotonic()), None
+        ):
             if DUE_TIMES[order]:
                 logging.info(f"the lease of order {order} has expired")
             DUE_TIMES[order] = time.monotonic() + LEASE_S

@@ -68,7 +68,7 @@ def run(plan: Path) -> RunResult:
 
 def read_results(directory: Path, pattern: str = "*") -> bytes:
     return b"".join(
-        it.read_bytes() for it in (directory / "results").rglob(pattern) if it.is_file()
+        path.read_bytes() for path in (directory / "results").rglob(pattern) if path.is_file()
     )
 
 
@@ -168,10 +168,12 @@ def test_nodes_trust_the_stub_but_the_machine_does_not(tmp_path: Path, client: s
     files = {"get.go": GO_CLIENT, "Get.java": JAVA_CLIENT}
     job = {"command": CLIENTS[client], "files": files, "oneshot": True, "startup_timeout": "3m"}
 
-    with weaklink.start(write_plan(tmp_path, make_services("https") | {"job": job}, "live")) as it:
+    with weaklink.start(
+        write_plan(tmp_path, make_services("https") | {"job": job}, "live")
+    ) as cluster:
         with pytest.raises(httpx.ConnectError, match="CERTIFICATE_VERIFY_FAILED"):
-            httpx.get(it.url("mail"))
-        assert len(it.stub("mail").applied) == 1
+            httpx.get(cluster.url("mail"))
+        assert len(cluster.stub("mail").applied) == 1
 
 
 def make_https_services(directory: Path, issuer: trustme.CA, named: trustme.CA) -> dict[str, Any]:

@@ -120,7 +120,7 @@ def test_stub_remembers_calls_and_keys_through_faults(
 def test_double_charge_is_found_and_reproduced(tmp_path: Path) -> None:
     run = run_shop(tmp_path, nemesis=KILL_AFTER_CHARGE)
 
-    assert [it.code for it in run.result.results[CHARGED_ONCE].findings] == [
+    assert [finding.code for finding in run.result.results[CHARGED_ONCE].findings] == [
         "property-items-duplicated"
     ]
     assert run.result.replay and run.result.replay.status == "identical"

@@ -28,7 +28,7 @@ def execute(*statements: str) -> list[tuple[str]]:
 def charge(order: str) -> None:
     headers = {"Content-Type": "application/json"}
     headers |= {} if BUG == "late-retry" else {"Idempotency-Key": order}
-    note = f"in period {get_period()}" * (BUG == "period-in-text")
+    note = f"in period {get_period()}" if BUG == "period-in-text" else ""
     body = json.dumps({"id": order, "note": note}).encode()
     urllib.request.urlopen(urllib.request.Request(f"{provider}/charges", body, headers)).close()
 
@@ -37,7 +37,7 @@ def relay() -> None:
     while True:
         has_work.wait(None if BUG == "stranded" else 45)
         has_work.clear()
-        time.sleep(20 * (BUG == "slow"))
+        time.sleep(20 if BUG == "slow" else 0)
         for (order,) in execute("select id from outbox"):
             try:
                 charge(order)
@@ -64,7 +64,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
         try:
-            execute(*(f"insert into {it} values ('{order}')" for it in ("orders", "outbox")))
+            execute(*(f"insert into {table} values ('{order}')" for table in ("orders", "outbox")))
         except sqlite3.IntegrityError:
             self.send_error(409)
             return

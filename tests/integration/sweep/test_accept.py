@@ -33,7 +33,7 @@ SWEEP = ["sweep", "shop.yaml", "--jobs=1", "--junit-xml=junit.xml"]
 
 def list_junit_problems() -> list[tuple[str, str]]:
     elements = ElementTree.parse("junit.xml").iterfind(".//testcase/*[@type]")
-    return [(it.tag, it.attrib["type"]) for it in elements]
+    return [(element.tag, element.attrib["type"]) for element in elements]
 
 
 def test_finding_fails_until_accepted_and_its_entry_is_removed_once_fixed(

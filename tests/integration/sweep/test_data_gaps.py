@@ -61,7 +61,8 @@ def list_untested(*scripts: str, **keys: Any) -> list[GapCode]:
     ],
 )
 def test_simulated_commits_need_syncs_between_them(script: str, setup: str, has_gap: bool) -> None:
-    assert list_gaps(script, setup) == [GapCode.COMMITS_NOT_SEPARATED] * has_gap
+    expected = [GapCode.COMMITS_NOT_SEPARATED] if has_gap else []
+    assert list_gaps(script, setup) == expected
 
 
 @pytest.mark.real
@@ -85,7 +86,7 @@ def test_table_that_is_only_counted_is_a_gap_unless_it_is_ignored() -> None:
 @pytest.mark.nightly
 def test_values_beyond_the_recorded_rows_and_columns_are_listed() -> None:
     assert list_untested("update u set n = n + 1", make_table(201)) == [GapCode.EFFECTS_MASKED]
-    wide = f"create table if not exists u ({', '.join(f'c{it}' for it in range(101))})"
+    wide = f"create table if not exists u ({', '.join(f'c{column}' for column in range(101))})"
     assert list_untested("insert into u (c100) values (1)", wide) == [GapCode.EFFECTS_MASKED]
 
 
@@ -129,7 +130,7 @@ def test_redis_keys_that_last_and_change_must_be_named(
 
 def test_read_that_finds_nothing_gets_a_reset() -> None:
     cases = sweep_without_cases("", system=make_counter("GET missing")).cases
-    assert any("reset the connection when app sends GET" in it.description for it in cases)
+    assert any("reset the connection when app sends GET" in case.description for case in cases)
 
 
 # The stages of its job fall into the request's window, the short idle watch and the first long one.

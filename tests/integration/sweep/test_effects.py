@@ -71,7 +71,7 @@ def test_findings_name_the_case_that_caused_them(
 @pytest.mark.nightly
 def test_effect_that_depends_on_the_time_is_no_finding(tmp_path: Path, behavior: str) -> None:
     result = sweep_shop(tmp_path, behavior, recovery_time="2m")
-    assert {it.status for it in result.cases} == {"passed"}, result.summary
+    assert {case.status for case in result.cases} == {"passed"}, result.summary
 
 
 POLLING_USER = """

@@ -148,7 +148,9 @@ def test_live_hang_without_a_limit_is_unknown(tmp_path: Path) -> None:
     result = run_shop(tmp_path, "hang", make_step_fault("silence"), driver="live", time_limit="15s")
     assert result.exit_code == EXIT_UNKNOWN
     for name in ("charged", "availability"):
-        assert [it.code for it in result.results[name].findings] == [FindingCode.HANG_WITHOUT_LIMIT]
+        assert [finding.code for finding in result.results[name].findings] == [
+            FindingCode.HANG_WITHOUT_LIMIT
+        ]
 
 
 @pytest.mark.parametrize(

@@ -35,8 +35,9 @@ class Watcher:
         before = self.snapshot
         self.snapshot = self.run(self.observer.take_snapshot())
         return {
-            f"{it.key.kind} {it.key.table}": [row.values for row in it.rows] or it.count
-            for it in self.observer.compare(before, self.snapshot)
+            f"{change.key.kind} {change.key.table}": [row.values for row in change.rows]
+            or change.count
+            for change in self.observer.compare(before, self.snapshot)
         }
 
     def is_cached(self) -> bool:
@@ -81,12 +82,16 @@ def test_sql_server(is_postgres: bool, tmp_path: Path) -> None:
                 watcher.run(session.execute(statement))
             return watcher.poll()
 
+        create_partitions = []
+        if is_postgres:
+            create_partitions.append(
+                "create table b0 partition of s.b for values with (modulus 1, remainder 0)"
+            )
         assert change(
             "create schema s",
             "create table s.a (id int primary key, t decimal(5, 2), at timestamp, data json)",
             "create table s.b (n int) partition by hash (n)",
-            *["create table b0 partition of s.b for values with (modulus 1, remainder 0)"]
-            * is_postgres,
+            *create_partitions,
             """insert into s.a values (1, 1.5, now(), '{"x": 1}')""",
             "insert into s.b values (7), (7)",
         ) == {

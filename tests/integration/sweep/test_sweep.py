@@ -183,7 +183,7 @@ def test_failure_without_an_item_shows_the_operations_around_the_fault(tmp_path:
     assert result.exit_code == EXIT_FAILED and result.directory
     sequence = json.loads((result.directory / "failure.json").read_text())["sequence"]
     texts = {
-        kind: [it["text"] for it in sequence["steps"] if it["kind"] == kind]
+        kind: [step["text"] for step in sequence["steps"] if step["kind"] == kind]
         for kind in ("invocation", "fault")
     }
     assert texts["invocation"][0] == 'order {"id": 2}' and len(texts["invocation"]) < result.ops
@@ -234,7 +234,7 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
 
     source = Path(SHOP[1]).read_text()
     line, caller = (
-        source.partition(it)[0].count("\n") + 1 for it in ("urlopen(", " take_order(order)")
+        source.partition(call)[0].count("\n") + 1 for call in ("urlopen(", " take_order(order)")
     )
     fault = f"lose the reply of pay to POST /charges from api (shop.py:{line} < {caller})"
     failed = [f"POST /orders: {fault}"]
@@ -312,7 +312,9 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
     result = weaklink.sweep(plan, jobs=1, results_dir=tmp_path / "results", on_event=events.append)
 
     assert result.passed, result.summary
-    assert {it.case for it in events if isinstance(it, weaklink.CaseFinished)} == set(result.cases)
+    assert {event.case for event in events if isinstance(event, weaklink.CaseFinished)} == set(
+        result.cases
+    )
     assert capfd.readouterr() == ("", "")
     incomplete = replace(result, gaps=[Gap(GapCode.CASES_NOT_RUN, "", "")])
     assert incomplete.exit_code == EXIT_UNKNOWN and not incomplete
@@ -352,7 +354,9 @@ def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
 
     faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, steps).nemesis]
     assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
-    assert not [it for it in faults if "idle" in str(it.options) or "trigger" in it.options]
+    assert not [
+        fault for fault in faults if "idle" in str(fault.options) or "trigger" in fault.options
+    ]
 
 
 ASYNC_CALLER = """\
@@ -391,7 +395,11 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
     }
     steps = run_plan(sweep_cases.make_recording_plan(build.load_plan(document))).steps
 
-    assert {(it.step.request, it.site) for it in steps if it.step.sender == "api"} == {
+    assert {
+        (recorded.step.request, recorded.site)
+        for recorded in steps
+        if recorded.step.sender == "api"
+    } == {
         ("GET /wrapped", "app.py:6 < 9"),
         ("GET /wrapped", "app.py:6 < 10"),
         ("GET /task", "app.py:12"),
@@ -408,7 +416,7 @@ def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
     result = weaklink.sweep(
         plan, services=["pay"], effects=effects, fail_fast=True, jobs=1, results_dir=results
     )
-    assert [(it.fault.effect, it.status) for it in result.cases] == [
+    assert [(case.fault.effect, case.status) for case in result.cases] == [
         ("lose-reply", "failed"),
         ("error", "not run"),
         ("persistent-error", "not run"),
@@ -465,8 +473,8 @@ def test_fail_fast_cancels_a_run_that_would_never_end(
         jobs=2,
         results_dir=results,
     )
-    assert [it.status for it in result.cases] == ["failed", "not run"]
-    assert [it.parent.name for it in results.glob("*/2*/plan.yaml")] == [
+    assert [case.status for case in result.cases] == ["failed", "not run"]
+    assert [path.parent.name for path in results.glob("*/2*/plan.yaml")] == [
         Path(result.cases[0].directory).name
     ]
     assert "partial history" not in capfd.readouterr().err

@@ -139,7 +139,9 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def list_one_case(*arguments: Any) -> list[SweepCase]:
-        return [it for it in list_cases(*arguments) if it.faults[0].fault.step.sender == "api"][:1]
+        return [
+            case for case in list_cases(*arguments) if case.faults[0].fault.step.sender == "api"
+        ][:1]
 
     monkeypatch.setattr("weaklink.harness.search.sweep_cases.list_cases", list_one_case)
     write_plan("random-path")
@@ -149,7 +151,7 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
         "plan.yaml", "driver=live", thorough=True, jobs=1, on_event=events.append
     )
 
-    attempts = [it.case.status for it in events if isinstance(it, weaklink.CaseFinished)]
+    attempts = [event.case.status for event in events if isinstance(event, weaklink.CaseFinished)]
     assert attempts == ["not reached"]
     (saved,) = json.loads(Path("results/sweeps/plan/sweep.json").read_text())["results"].values()
     assert len(saved["missed_attempts"]) == 2
@@ -182,7 +184,7 @@ def test_cases_that_did_not_run_are_shown_everywhere_until_the_sweep_is_resumed(
     files = [state_file, state_file.with_name("coverage.html"), Path("results/index.html")]
 
     def find_gap_in_outputs() -> set[bool]:
-        texts = [capsys.readouterr().out, *(it.read_text() for it in files)]
+        texts = [capsys.readouterr().out, *(file.read_text() for file in files)]
         return {"cases-not-run" in text and "--resume" in text for text in texts}
 
     assert main(command) == EXIT_OK

@@ -41,7 +41,8 @@ class Handler(BaseHTTPRequestHandler):
         table, _, is_unique = self.path[1:].partition("?")
         with LOCK:
             is_inserted = not (is_unique and event in TABLES[table])
-            TABLES[table] += [event] * is_inserted
+            if is_inserted:
+                TABLES[table].append(event)
         self.reply(200, is_inserted)
 
     def reply(self, status: int, value: object) -> None:

@@ -30,7 +30,9 @@ def run_store(**options: Any) -> RunResult:
 
 
 def list_problems(result: RunResult) -> dict[str, str]:
-    return {name: it.verdict for name, it in result.results.items() if it.verdict != "valid"}
+    return {
+        name: check.verdict for name, check in result.results.items() if check.verdict != "valid"
+    }
 
 
 @pytest.mark.parametrize("driver", ["sim", "live"])

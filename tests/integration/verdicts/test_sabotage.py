@@ -40,7 +40,7 @@ def is_observed(scenario: Scenario, history: History) -> bool:
     if observer == "buy" and place != "request" and not is_write_defect:
         calls = [call for call in calls if call.is_ok]
     fields = [call.last_op.value or {} for call in calls]
-    tickets = [it.get("id") or it.get("buy_id") or 0 for it in fields]
+    tickets = [record.get("id") or record.get("buy_id") or 0 for record in fields]
     return sum(ticket >= scenario.onset and ticket % 3 == 0 for ticket in tickets) >= 2
 
 
@@ -50,7 +50,7 @@ def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     check, fault = pick_check_and_fault(seed)
     defect = rng.choice(
-        [it for it in DEFECTS if it != "fails reads" or CHECKS[check].reads_records]
+        [defect for defect in DEFECTS if defect != "fails reads" or CHECKS[check].reads_records]
     )
     onset = rng.randint(3, LATEST_ONSET)
     while True:

@@ -77,8 +77,8 @@ _LOOKUP = 'get: "$path/{$buy.id}"'
 _PRICE = 'value_path: "$price", expect: "{$buy.cost}"'
 _PYTHON_LIST = 'run.http.get("$path").json()["$list"]'
 _PYTHON_LOOKUPS = (
-    'for it in run.acknowledged("$buy"): '
-    'assert run.http.get(f"$path/{it.id}").json()["$price"] == it.cost'
+    'for purchase in run.acknowledged("$buy"): '
+    'assert run.http.get(f"$path/{purchase.id}").json()["$price"] == purchase.cost'
 )
 _PYTHON_GET = 'self.http.get(f"$path/{$buy.id}")'
 CHECKS = {
