@@ -29,8 +29,8 @@ def read_code_blocks(heading: str) -> list[str]:
 
 def install_module(source: str, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     """Make `source` importable, as if it were saved at the path in its first line."""
-    path = source.splitlines()[0].removeprefix("# ")
-    module = ModuleType("weaklink." + path.removesuffix(".py").replace("/", "."))
+    ((name, directory),) = re.findall(r"^# Save as (\w+)\.py in (\S+)", source)
+    module = ModuleType("weaklink." + directory.replace("/", ".") + name)
     monkeypatch.setitem(sys.modules, module.__name__, module)
     exec(source, vars(module))
     return module
