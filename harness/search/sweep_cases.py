@@ -538,37 +538,6 @@ def _should_repeat(event: StepEvent, targets: SweepTargets) -> bool:
     return event.is_repeatable and is_allowed and not is_stub
 
 
-def describe_sampling(events: Sequence[StepEvent]) -> list[str]:
-    """Return a note if some effects are tried at only some of the steps."""
-    note = (
-        "lasting faults of databases and brokers hit one step of each kind: `--step` picks others"
-    )
-    if any(event.protocol in DATASTORES and event.step.sender != CLIENTS for event in events):
-        return [note]
-    return []
-
-
-def describe_unrepeated_writes(events: Sequence[StepEvent], targets: SweepTargets) -> list[str]:
-    """Return notes on the clients' HTTP writes that a sweep does not repeat."""
-    writes = [
-        event for event in events if event.step.sender == CLIENTS and event.kind is StepKind.WRITE
-    ]
-    repeated = {write.step.request for write in writes if _should_repeat(write, targets)}
-    labels = sorted({write.step.request for write in writes} - repeated)
-    if not targets.repeats_put_and_delete:
-        note = "PUT and DELETE were not repeated: a built-in workload expects each to apply once"
-        return [note] if any(label.startswith(_PUT_OR_DELETE) for label in labels) else []
-
-    posts = [label for label in labels if label.startswith(("POST ", "PATCH "))]
-    if not posts:
-        return []
-    subject = f"{posts[0]} and {len(posts) - 1} more were" if len(posts) > 1 else f"{posts[0]} was"
-    return [
-        f"{subject} not repeated: if clients retry a request, as with a webhook, add "
-        '`retry_for: 1m` to it, or `retry_for="1m"` to its Python operation'
-    ]
-
-
 def place_faults(
     event: StepEvent, effects: Collection[StepEffect], targets: SweepTargets
 ) -> Iterator[PlacedFault]:

@@ -17,7 +17,7 @@ from weaklink.harness.contracts.steps import (
 )
 from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
 from weaklink.harness.protocols.decoder import Request
-from weaklink.harness.search.sweep_cases import SweepTargets, describe_unrepeated_writes, list_cases
+from weaklink.harness.search.sweep_cases import SweepTargets, list_cases
 
 
 def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:
@@ -155,7 +155,7 @@ def test_connection_is_lost_first_where_a_worker_waits_and_once_per_kind(waiting
         ("PUT /a", [2], SweepTargets({}, False), False),
     ],
 )
-def test_write_is_either_repeated_or_noted(
+def test_write_is_repeated_only_if_its_sender_may_repeat_it(
     label: str, repeatable: list[int], targets: SweepTargets, is_repeated: bool
 ) -> None:
     reports: list[object] = []
@@ -169,7 +169,6 @@ def test_write_is_either_repeated_or_noted(
     faults = [case.faults[0] for case in list_cases(events, targets, SECOND, depth=1)]
     specs = [placed.to_spec().options for placed in faults if placed.fault.effect.is_repeat]
     assert [spec["only_repeatable"] for spec in specs] == ([True, True] if is_repeated else [])
-    assert bool(describe_unrepeated_writes(events, targets)) != is_repeated
 
 
 def test_connection_effect_is_tried_once_for_each_pool() -> None:
