@@ -5,7 +5,7 @@ digit or letter is the size of the counterexample (`a` is 10, `+` is 36 or more)
 not change any symbol. To change one, prove that the new verdict is right, and regenerate the file
 with `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
 
-`make test` checks a tenth of the histories, and `make test-slow` checks all.
+`make test` checks a tenth of the histories, and `make night` and `make real` check all.
 """
 
 from __future__ import annotations
