@@ -110,7 +110,7 @@ def explain_why_permitted(
     `mutation` names the anomaly. It is allowed only if every one of `checkers` permits it.
 
     >>> explain_why_permitted({"bank": None}, {}, "old")
-    'an older state has the same total'
+    'a stale read of the accounts shows the same total balance'
     >>> explain_why_permitted({"linearizable": None}, {}, "old")
     ''
     """

@@ -1,0 +1,28 @@
+"""The examples in the docstrings of the package give the results that they show."""
+
+from __future__ import annotations
+
+import doctest
+from importlib import import_module
+
+import pytest
+
+from tests.support.paths import ROOT
+
+PACKAGES = ("checker", "harness", "nemesis", "systems", "workloads")
+
+
+def list_modules_with_examples() -> list[str]:
+    modules = []
+    for package in PACKAGES:
+        for path in sorted((ROOT / package).rglob("*.py")):
+            # Importing the simulator's guest code would patch this interpreter.
+            if b">>> " in path.read_bytes() and "weaklink_guest" not in path.parts:
+                name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+                modules.append(f"weaklink.{name.removesuffix('.__init__')}")
+    return modules
+
+
+@pytest.mark.parametrize("module", list_modules_with_examples())
+def test_examples_give_their_results(module: str) -> None:
+    assert doctest.testmod(import_module(module), verbose=False).failed == 0
