@@ -453,11 +453,15 @@ class UncertainPaths:
 
     def is_uncertain(self, path: str) -> bool:
         """Return whether the state or existence of a znode may differ from the replay."""
-        while not (self.all_uncertain or path in self.znodes):
+        if self.all_uncertain:
+            return True
+        while path not in self.znodes:
             if path in self._tree.znodes or path == "/":
                 return False
-            if (path := split_path(path)[0]) in self.parents:
-                break
+            # The replay lacks this znode, but an uncertain ancestor may have gained children.
+            path, _ = split_path(path)
+            if path in self.parents:
+                return True
         return True
 
     def is_outcome_uncertain(self, entry: CommittedEntry, paths: Iterable[str]) -> bool:

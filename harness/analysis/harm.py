@@ -52,8 +52,9 @@ def describe_difference(found: Difference) -> str:
     """Return one line with the harm, what a retry has added to it, and what the client saw."""
     parts = [describe_harm(found)]
     if found.is_half_done:
-        others = [str(item) for item in found.deviations if item not in found.unfinished]
-        parts += others[:_MAX_PHRASES]
+        # The harm is what the first attempt left unfinished. The retry caused the rest.
+        from_retry = [str(item) for item in found.deviations if item not in found.unfinished]
+        parts += from_retry[:_MAX_PHRASES]
     return "; ".join([*parts, found.context])
 
 

@@ -157,10 +157,15 @@ class ScenarioRecorder:
             idle = await self._watch_idle(duration)
         return idle, duration
 
-    def _choose_window(self, busy: Collection[TableKey]) -> Nanos:
-        """Extend the default window if some effects came later than that."""
+    def _choose_window(self, busy_tables: Collection[TableKey]) -> Nanos:
+        """Return how long later runs wait for the effects of a request without a fault.
+
+        If the slowest recorded effect took at least half of the default, its delay is added, up to
+        the longest wait of a case. `busy_tables` change without a request, so they do not count.
+        """
         window = self._periods.window
-        delay = max((delay for key, delay in self._delays.items() if key not in busy), default=0)
+        delays = [delay for table, delay in self._delays.items() if table not in busy_tables]
+        delay = max(delays, default=0)
         if delay < window // 2:
             return window
         return window + min(delay, max(self._periods.effect_timeout, self._periods.settle))
