@@ -16,7 +16,7 @@ from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, CasRegisterModel, KvAppendModel, MutexModel, RegisterModel, check
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.checker.models.base import OBSERVER
+from weaklink.checker.linearizability.explain.counterexample import make_observer_predicate
 from weaklink.harness.contracts.checker import PartialLinearization, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.store.history_loader import load
@@ -263,7 +263,8 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
             for operation in encoded.ops_by_key[encoded.keys.index(anomaly.key)]
         }
         model = model.specialize([operation.f for operation in ops.values()])
-        updates = [t for t in ops.values() if model.kind(t.f, t.value, t.result) != OBSERVER]
+        is_observer = make_observer_predicate(model, list(ops.values()))
+        updates = [operation for operation in ops.values() if not is_observer(operation)]
         for partial in (
             candidate for candidate in anomaly.partial_linearizations if not candidate.assumed
         ):
