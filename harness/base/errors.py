@@ -249,12 +249,13 @@ def describe_exception(error: BaseException) -> ErrorInfo:
     location = format_user_code_location(error)
     first_line = truncate_middle("".join(str(error).splitlines()[:1]))
     fields = ErrorFields(exception=stable_exception_name(error), output=first_line)
-    for frame, _ in walk_tb(error.__traceback__):
+    for frame, _ in walk_tb(error.__traceback__):  # The innermost frame comes last, and wins.
         fields["function"] = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
     if isinstance(error, OSError):
         fields["errno"] = error.errno
     code = ErrorCode.USER_CODE_ERROR if location else ErrorCode.INTERNAL_ERROR
-    return ErrorInfo(str(code), f"{name}{': ' if first_line else ''}{first_line}{location}", fields)
+    summary = f"{name}: {first_line}" if first_line else name
+    return ErrorInfo(str(code), summary + location, fields)
 
 
 def is_internal_name(name: str) -> bool:

@@ -25,7 +25,7 @@ def protect_doubled_braces(template: str) -> str:
 
     Both ends must be doubled, so nested JSON and Lua tables are unchanged.
 
-    >>> [restore_braces(protect_doubled_braces(it)) for it in ('{{"a": {b}}}', "{{1},{2}}")]
+    >>> [restore_braces(protect_doubled_braces(text)) for text in ('{{"a": {b}}}', "{{1},{2}}")]
     ['{"a": {b}}', '{{1},{2}}']
     """
     if "{{" not in template:

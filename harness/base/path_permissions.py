@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import stat
 
 
 def is_private_path(path: str) -> bool:
@@ -21,8 +22,9 @@ def is_private_path(path: str) -> bool:
     trusted_owners = {0, os.getuid()}
     while True:
         status = os.stat(current)
-        is_writable_by_others = status.st_mode & 0o022 and not (
-            status.st_mode & 0o1000 and current != target
+        is_sticky_parent = status.st_mode & stat.S_ISVTX and current != target
+        is_writable_by_others = (
+            status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not is_sticky_parent
         )
         if is_writable_by_others or status.st_uid not in trusted_owners:
             return False

@@ -503,11 +503,15 @@ class ClusterView(Struct, frozen=True):
             The names in sorted order. For "leader" or "head", there is normally at most one per
                 group.
         """
-        claims = {n: r for n, r in self.roles.items() if r.name == name and n in self.up}
+        claims = {
+            node: role for node, role in self.roles.items() if role.name == name and node in self.up
+        }
         latest_epochs: dict[int, int] = {}
         for role in claims.values():
             latest_epochs[role.group] = max(role.epoch, latest_epochs.get(role.group, 0))
-        return tuple(sorted(n for n, r in claims.items() if r.epoch == latest_epochs[r.group]))
+        return tuple(
+            sorted(node for node, role in claims.items() if role.epoch == latest_epochs[role.group])
+        )
 
 
 ActionPlan = Sequence[Action] | Generator[Action, ActionResult, None]

@@ -255,9 +255,11 @@ def _evaluate_feature(
     feature's own.
     """
     required = [*extra, *feature.prerequisites]
-    missing = [item for item in required if not _is_present(item.name, probes)]
+    missing = [
+        prerequisite for prerequisite in required if not _is_present(prerequisite.name, probes)
+    ]
     relevant = missing or required
-    details = dict.fromkeys(_probe_detail(item.name, probes) for item in relevant)
+    details = dict.fromkeys(_probe_detail(prerequisite.name, probes) for prerequisite in relevant)
     if NEEDS_LINUX in details:
         return FeatureStatus(feature.group, feature.name, False, NEEDS_LINUX)
     return FeatureStatus(
@@ -265,9 +267,13 @@ def _evaluate_feature(
         feature.name,
         not missing,
         "; ".join(detail for detail in details if detail),
-        tuple(dict.fromkeys(item.install_hint for item in missing)),
+        tuple(dict.fromkeys(prerequisite.install_hint for prerequisite in missing)),
         feature.fallback if missing else "",
-        tuple(dict.fromkeys(item.install_hint for item in missing if item.is_command)),
+        tuple(
+            dict.fromkeys(
+                prerequisite.install_hint for prerequisite in missing if prerequisite.is_command
+            )
+        ),
     )
 
 
@@ -293,5 +299,6 @@ def format_feature_table(host: str, probes: ProbeResults, statuses: Sequence[Fea
         lines.append(f"  {mark}  {status.name:{width}}  {status.detail}".rstrip())
         pad = " " * (width + 9)
         lines += [f"{pad}install: {hint}" for hint in status.install_hints]
-        lines += [f"{pad}fallback: {status.fallback}"] if status.fallback else []
+        if status.fallback:
+            lines.append(f"{pad}fallback: {status.fallback}")
     return "\n".join(lines)

@@ -167,6 +167,7 @@ def _distribute_tasks(
             if not threads.keys() <= known_workers:
                 _check_worker_versions(client)
             known_workers = set(threads)
+
             max_in_flight = jobs or 2 * sum(threads.values()) or 1
             for index, item in islice(pending, max(0, max_in_flight - len(running))):
                 future = client.submit(
@@ -178,6 +179,7 @@ def _distribute_tasks(
                 running[future] = index, item
             if not running:
                 return
+
             if threads:
                 no_workers_since = None
             elif no_workers_since is None:
@@ -221,28 +223,31 @@ def find_version_mismatches(
     """Describe each package that a worker lacks or has in an incompatible version."""
     mismatches = []
     for name, version in local_versions.items():
-        local, remote = (
-            ".".join((text or "none").split(".")[:2]) for text in (version, worker_versions[name])
-        )
+        local = _format_minor_version(version)
+        remote = _format_minor_version(worker_versions[name])
         if local != remote and (name in VERSION_SENSITIVE_PACKAGES or remote == "none"):
             mismatches.append(f"{name} {local} (the worker has {remote})")
     return mismatches
 
 
+def _format_minor_version(version: str | None) -> str:
+    return ".".join(version.split(".")[:2]) if version else "none"
+
+
 def _pickle_task(fn: Callable[[Any], Any], item: Any) -> bytes:
     """Serialize the call `fn(item)`, with the input files that a remote worker needs for it."""
     run_dir = getattr(item, "run_dir", None)
-    out = BytesIO()
     task = RemoteTask(
         fn, item, os.getcwd(), executable_name(), read_files(run_dir) if run_dir else {}
     )
+
+    # A first pass finds the directories and the plans that the task refers to.
     scanner = _RelativePathPickler(BytesIO())
     scanner.dump(task)
-    _RelativePathPickler(out).dump(
-        replace(task, excluded_dirs=scanner.directories)
-        if run_dir or scanner.runs_project_files
-        else task
-    )
+    if run_dir or scanner.runs_project_files:
+        task = replace(task, excluded_dirs=scanner.directories)
+    out = BytesIO()
+    _RelativePathPickler(out).dump(task)
     return out.getvalue()
 
 
@@ -321,18 +326,20 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
         local_dir = create_unique_directory(
             remote_dir.parent, datetime.fromisoformat(outcome.started)
         )
-        files = {
-            name.replace(remote_dir.name, local_dir.name): content.replace(
-                remote_dir.name, local_dir.name
-            )
-            if isinstance(content, str)
-            else content
-            for name, content in files.items()
-        }
+        files = _rename_directory(files, remote_dir.name, local_dir.name)
         moved = replace(outcome, directory=plan_loader.relative_to_cwd(local_dir))
         result = moved if result is outcome else replace(result, outcome=moved)
     write_files(files)
     return result
+
+
+def _rename_directory(files: FileContents, old: str, new: str) -> FileContents:
+    renamed = {}
+    for path, content in files.items():
+        if isinstance(content, str):  # The target of a symbolic link.
+            content = content.replace(old, new)
+        renamed[path.replace(old, new)] = content
+    return renamed
 
 
 class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]

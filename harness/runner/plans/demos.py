@@ -103,7 +103,8 @@ def _required_features(
 ) -> list[host_capabilities.FeatureStatus]:
     """Return the host features that the plan's system, hosts and faults need."""
     names = [f"system: {plan.system.name}"]
-    names += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
+    if plan.hosts == "namespaces":
+        names.append("hosts: namespaces")
     names += [FEATURE_BY_FAULT.get(fault.name, "") for fault in plan.nemesis]
     return [features[name] for name in dict.fromkeys(names) if name in features]
 
@@ -115,7 +116,7 @@ def _run_install_command(command_line: str, on_install: Callable[[str], None]) -
     """
     argv = shlex.split(command_line)
     if argv[0] == "apt-get":
-        if os.geteuid():
+        if os.geteuid() != 0:
             return
         argv[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]
     on_install(shlex.join(argv))

@@ -76,6 +76,7 @@ def publish_results(
         raise UserError(f"{results_dir}: no saved runs were found")
     if in_actions and not job.has_results:
         _replace_cached_junit_reports(results_dir, job)
+
     links = _links_from_environment()
     errors = []
     if job.has_results and (upload_images or file_issues):
@@ -99,6 +100,7 @@ def publish_results(
             except InfrastructureError as error:
                 errors.append(f"Could not file issues, which requires `issues: write`: {error}")
         triage = load_triage(results_dir)
+
     write_index(results_dir, job)  # To add the issues, and because a killed search wrote none.
     summary = text.format_job_summary(triage, links, errors, job)
     output = []
