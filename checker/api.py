@@ -17,9 +17,7 @@ from weaklink.checker.base.budget import (
     with_limit_hint,
 )
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
-from weaklink.checker.linearizability.initial_state import (
-    match_initial_value,
-)
+from weaklink.checker.linearizability.initial_state import match_initial_value
 from weaklink.checker.lookup import coerce_model, resolve_model
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.errors import HistoryError, UserError

@@ -10,12 +10,7 @@ from msgspec import UNSET
 
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.grudges import describe_grudge
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    QUORUM_SAFE,
-    TRIGGER_NODE,
-    resolve_count,
-)
+from weaklink.harness.contracts.nemesis import CLIENTS, QUORUM_SAFE, TRIGGER_NODE, resolve_count
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.injection.triggers import ScheduleOptions, trigger_verb

@@ -9,10 +9,7 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from bench.papers.experiment import (
-    ExperimentRun,
-    ExperimentRunner,
-)
+from bench.papers.experiment import ExperimentRun, ExperimentRunner
 from bench.papers.message_trace import MessageEvent
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId

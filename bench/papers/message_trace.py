@@ -19,10 +19,7 @@ from weaklink.harness.contracts.state_machine import (
     NodeStateMachine,
     Send,
 )
-from weaklink.harness.contracts.system import (
-    DelegatingSystem,
-    StateMachineSystem,
-)
+from weaklink.harness.contracts.system import DelegatingSystem, StateMachineSystem
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.op import OK, Op
-from weaklink.harness.history.operation_report import (
-    NO_ROWS,
-    get_operation_report,
-)
+from weaklink.harness.history.operation_report import NO_ROWS, get_operation_report
 
 _SEE_LOGS = "Look for the cause in the logs of the nodes."
 

@@ -29,12 +29,7 @@ from weaklink.checker.zookeeper.request import READ, ZooKeeperCall, format_reque
 from weaklink.checker.zookeeper.session_order import REGISTER_OPS, SessionChains
 from weaklink.checker.zookeeper.tree_model import CHILD, DATA_EVENTS, DELETED, ReplayTree
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.contracts.checker import (
-    CheckBudget,
-    CheckResult,
-    Detail,
-    Verdict,
-)
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Detail, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History

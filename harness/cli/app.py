@@ -5,18 +5,14 @@ from __future__ import annotations
 import click
 
 from weaklink.harness.cli.definitions import inspecting, maelstrom, running, searching, setting_up
-from weaklink.harness.cli.definitions.shared import (
-    CONTEXT_SETTINGS,
-)
+from weaklink.harness.cli.definitions.shared import CONTEXT_SETTINGS
 from weaklink.harness.cli.global_options import (
     completion_option,
     quiet_option,
     verbose_option,
     version_option,
 )
-from weaklink.harness.cli.help_format import (
-    SectionedGroup,
-)
+from weaklink.harness.cli.help_format import SectionedGroup
 
 # `COMMAND_SECTIONS` in help_format.py says where each command appears in `--help`.
 COMMANDS = (

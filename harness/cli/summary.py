@@ -10,10 +10,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.exit_codes import (
-    EXIT_OK,
-    combine_exit_codes,
-)
+from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli.layout import (
     STATUS_COLORS,

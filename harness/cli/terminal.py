@@ -15,11 +15,7 @@ from typing import Any, TextIO
 import click
 import msgspec
 
-from weaklink.harness.base.errors import (
-    PlanWarning,
-    format_user_code_location,
-    truncate_middle,
-)
+from weaklink.harness.base.errors import PlanWarning, format_user_code_location, truncate_middle
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.history.formatting import strip_control_chars
 

@@ -18,11 +18,7 @@ from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.request_outcome import is_served_status
 from weaklink.harness.client.request_rendering import format_text
 from weaklink.harness.client.requests import NextPage, QueryFailure, ServiceRequest
-from weaklink.harness.client.response import (
-    DeclaredOutcome,
-    ServiceResponse,
-    classify_response,
-)
+from weaklink.harness.client.response import DeclaredOutcome, ServiceResponse, classify_response
 from weaklink.harness.client.response_lists import find_list
 from weaklink.harness.contracts.external_system import NodeAddress
 

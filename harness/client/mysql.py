@@ -15,10 +15,7 @@ from weaklink.harness.client.sql_session import (
     SqlColumn,
     SqlStatementError,
 )
-from weaklink.harness.contracts.external_system import (
-    ClientLibrary,
-    NodeAddress,
-)
+from weaklink.harness.contracts.external_system import ClientLibrary, NodeAddress
 
 ASYNCMY = ClientLibrary("asyncmy", "asyncmy")
 ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their tags.

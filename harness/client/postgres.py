@@ -20,10 +20,7 @@ from weaklink.harness.client.sql_session import (
     SqlStatementError,
     SqlStringLiteral,
 )
-from weaklink.harness.contracts.external_system import (
-    ClientLibrary,
-    NodeAddress,
-)
+from weaklink.harness.contracts.external_system import ClientLibrary, NodeAddress
 
 ASYNCPG = ClientLibrary("asyncpg", "asyncpg")
 ROLLBACK_SQLSTATES = {  # SQLSTATEs that mean a rollback or no transaction, and their tags.

@@ -12,17 +12,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.json_path import (
-    find_path_error,
-)
-from weaklink.harness.base.options import (
-    OptionError,
-    collect_errors,
-    raise_errors,
-)
-from weaklink.harness.client.http import (
-    check_http_requests,
-)
+from weaklink.harness.base.json_path import find_path_error
+from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
+from weaklink.harness.client.http import check_http_requests
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.op_templates import (
     LOGIN,
@@ -43,14 +35,8 @@ from weaklink.harness.client.request_outcome import (
     complete_operation,
     may_be_truncated,
 )
-from weaklink.harness.client.request_rendering import (
-    check_placeholders,
-)
-from weaklink.harness.client.requests import (
-    NextPage,
-    RequestKind,
-    ServiceRequest,
-)
+from weaklink.harness.client.request_rendering import check_placeholders
+from weaklink.harness.client.requests import NextPage, RequestKind, ServiceRequest
 from weaklink.harness.client.response import (
     NOT_FOUND_CODE,
     CaptureProblem,
@@ -61,12 +47,8 @@ from weaklink.harness.client.response import (
 from weaklink.harness.client.retries import find_indeterminate_attempt
 from weaklink.harness.client.service_connection import ClassifiedResponse, ServiceConnection
 from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
-from weaklink.harness.client.sql import (
-    check_statements,
-)
-from weaklink.harness.contracts.external_system import (
-    NodeAddresses,
-)
+from weaklink.harness.client.sql import check_statements
+from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
 from weaklink.harness.history.operation_report import (

@@ -10,16 +10,8 @@ from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.client.requests import (
-    QueryResult,
-    ServiceRequest,
-    StubQuery,
-)
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    NodeAddress,
-    NodeAddresses,
-)
+from weaklink.harness.client.requests import QueryResult, ServiceRequest, StubQuery
+from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 
 
 class CommandResult(Struct, frozen=True):

@@ -23,11 +23,7 @@ from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.client import mysql, postgres
-from weaklink.harness.client.outcome import (
-    REJECTION_CODES,
-    DefiniteFailureError,
-    raise_if_rejected,
-)
+from weaklink.harness.client.outcome import REJECTION_CODES, DefiniteFailureError, raise_if_rejected
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,

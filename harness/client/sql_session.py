@@ -17,9 +17,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.contracts.external_system import (
-    format_client_error,
-)
+from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 

@@ -27,12 +27,7 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.options import OptionErrors, convert_options
-from weaklink.harness.cluster.protocol import (
-    START_CALL_ID,
-    ClusterSetup,
-    SessionCall,
-    SessionReply,
-)
+from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, SessionCall, SessionReply
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers

@@ -31,12 +31,7 @@ from weaklink.harness.properties.failed_queries import assess_error
 from weaklink.harness.properties.operations import OperationLog, get_fields, select_field
 from weaklink.harness.properties.partial_lists import question_partial_list
 from weaklink.harness.properties.result_shapes import are_comparable, show_value
-from weaklink.harness.properties.syntax import (
-    ExpectEach,
-    Occurrence,
-    PythonProperty,
-    QueryProperty,
-)
+from weaklink.harness.properties.syntax import ExpectEach, Occurrence, PythonProperty, QueryProperty
 from weaklink.harness.properties.values import equality_key, parse_like
 
 # A failed assertion hides later comparisons, so it must be farther from holding than any of them.

@@ -10,9 +10,7 @@ from collections.abc import Mapping
 from msgspec import Struct, ValidationError, convert, to_builtins
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.op_templates import (
-    ALL_FIELDS,
-)
+from weaklink.harness.client.op_templates import ALL_FIELDS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import DECLARATIONS_F, Op, observation
 from weaklink.harness.properties.syntax import PythonProperty

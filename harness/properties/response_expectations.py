@@ -16,12 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    OptionErrors,
-    convert_options,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, convert_options
 from weaklink.harness.client.request_outcome import RequestOutcome, may_be_truncated
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,

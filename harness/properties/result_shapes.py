@@ -13,12 +13,7 @@ from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.properties.assessment import Assessment, undecided
 from weaklink.harness.properties.evaluations import QueryAnswer
-from weaklink.harness.properties.values import (
-    equality_key,
-    is_empty,
-    parse_numeral,
-    unwrap_single,
-)
+from weaklink.harness.properties.values import equality_key, is_empty, parse_numeral, unwrap_single
 
 _MAX_SEARCH_DEPTH = 5
 _MAX_SEARCHED_KEYS = 50  # Of each object.

@@ -14,11 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.properties.assessment import (
-    Assessment,
-    AssessmentStatus,
-    undecided,
-)
+from weaklink.harness.properties.assessment import Assessment, AssessmentStatus, undecided
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
 from weaklink.harness.properties.syntax import (
     LIVE_SETTLE,

@@ -9,15 +9,10 @@ from pathlib import Path
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
-from weaklink.harness.history.formatting import (
-    sanitize_line,
-)
+from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots import anomaly as picture, causal_trace, spacetime
-from weaklink.harness.report.plots.swimlanes import (
-    index_calls,
-    list_observations,
-)
+from weaklink.harness.report.plots.swimlanes import index_calls, list_observations
 from weaklink.harness.report.verdict_text import format_anomaly_title
 from weaklink.harness.report.warnings import INVARIANTS_CHECK, RenderErrorLog
 from weaklink.harness.store.causal_trace import load_causal_trace

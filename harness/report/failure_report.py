@@ -66,9 +66,7 @@ from weaklink.harness.report.warnings import (
     has_invariant_violation,
 )
 from weaklink.harness.store.causal_trace import ReplicaDivergence, TraceStep, load_causal_trace
-from weaklink.harness.store.file_ownership import (
-    check_failure_report_files,
-)
+from weaklink.harness.store.file_ownership import check_failure_report_files
 from weaklink.harness.store.node_logs import LogLine, read_all_logs
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (

@@ -10,11 +10,7 @@ from typing import NamedTuple
 from weaklink.harness.analysis.harm import describe_harm, describe_retry
 from weaklink.harness.contracts.effects import ChangeKind, Deviation
 from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
-from weaklink.harness.history.formatting import (
-    pluralize,
-    sanitize_line,
-    truncate_end,
-)
+from weaklink.harness.history.formatting import pluralize, sanitize_line, truncate_end
 from weaklink.harness.report.case_view import format_watch
 
 UNDER_LOAD = "Under the whole workload"

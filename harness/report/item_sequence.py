@@ -19,10 +19,7 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.request_faults import (
-    AffectedRequest,
-    find_affected_requests,
-)
+from weaklink.harness.contracts.request_faults import AffectedRequest, find_affected_requests
 from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX, StepEffect
 from weaklink.harness.contracts.stub_calls import StubCall, decode_stub_call
 from weaklink.harness.history.formatting import (

@@ -11,10 +11,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import Anomaly, Verdict
-from weaklink.harness.history.formatting import (
-    format_unquoted,
-    sanitize_line,
-)
+from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
     NODE_REPORT_CHECKS,

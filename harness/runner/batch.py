@@ -16,9 +16,7 @@ from weaklink.harness.runner.executors.execution import (
 )
 from weaklink.harness.runner.executors.subprocess_run import run_timeout
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.reproduction.repro_command import (
-    format_repro_command,
-)
+from weaklink.harness.runner.reproduction.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
 from weaklink.harness.store.run_result import RunResult
 

@@ -11,23 +11,14 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import (
-    DEFAULT_TIME_LIMIT,
-)
+from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.durations import SECOND, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.log import redacting
-from weaklink.harness.contracts.checker import (
-    OnlineChecker,
-    ViolationAlarm,
-)
-from weaklink.harness.contracts.driver import (
-    DriverConfigHook,
-    DriverResult,
-    DriverStatus,
-)
+from weaklink.harness.contracts.checker import OnlineChecker, ViolationAlarm
+from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, DriverStatus
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
@@ -42,13 +33,8 @@ from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
 from weaklink.harness.runner.monitoring.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.run_options import StatusCallback
-from weaklink.harness.store.run_directory import (
-    HISTORY_FILE,
-    RunDirectory,
-)
-from weaklink.harness.store.run_result import (
-    EVIDENCE_CHECK,
-)
+from weaklink.harness.store.run_directory import HISTORY_FILE, RunDirectory
+from weaklink.harness.store.run_result import EVIDENCE_CHECK
 
 # The CPU time limit of each check in a run with `max_events`.
 _CHECK_BASE_TIME = 3 * SECOND

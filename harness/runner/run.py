@@ -12,21 +12,12 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.contracts.checker import (
-    CheckResult,
-)
+from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.checking.accepted_failures import (
-    put_new_finding_first,
-)
-from weaklink.harness.runner.checking.run_checks import (
-    start_checks,
-)
-from weaklink.harness.runner.checking.run_summary import (
-    build_run_result,
-    summarize_verdicts,
-)
+from weaklink.harness.runner.checking.accepted_failures import put_new_finding_first
+from weaklink.harness.runner.checking.run_checks import start_checks
+from weaklink.harness.runner.checking.run_summary import build_run_result, summarize_verdicts
 from weaklink.harness.runner.driving import (
     FinishedRun,
     RunStart,
@@ -34,16 +25,10 @@ from weaklink.harness.runner.driving import (
     enable_capture,
     run_and_record,
 )
-from weaklink.harness.runner.reproduction.failure_replay import (
-    replay_failure,
-)
+from weaklink.harness.runner.reproduction.failure_replay import replay_failure
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.saving import (
-    RunSaver,
-)
-from weaklink.harness.store.run_result import (
-    RunResult,
-)
+from weaklink.harness.runner.saving import RunSaver
+from weaklink.harness.store.run_result import RunResult
 
 _DEFAULT_OPTIONS = RunOptions()
 

@@ -13,31 +13,18 @@ from threading import Thread
 
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import (
-    LimitExceeded,
-    default_budget,
-    run_within_limits,
-)
+from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import (
-    CheckResult,
-)
-from weaklink.harness.contracts.driver import (
-    DriverConfig,
-)
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.driving import (
-    FinishedRun,
-    OpRecorder,
-    build_test,
-    save_history,
-)
+from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, save_history
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -48,9 +35,7 @@ from weaklink.harness.store.run_directory import (
     discard_run,
     save_provisional_results,
 )
-from weaklink.harness.store.run_result import (
-    RunResult,
-)
+from weaklink.harness.store.run_result import RunResult
 
 
 class RunSaver:

@@ -12,11 +12,7 @@ from weaklink.checker import REGISTRY
 from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import (
-    EXIT_FAILED,
-    EXIT_OK,
-    EXIT_UNKNOWN,
-)
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
@@ -35,16 +31,8 @@ from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.scenario.timing import choose_periods
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.campaign import CampaignOptions
-from weaklink.harness.search.case_source import (
-    PlannedRun,
-    RunAssessment,
-    RunBatch,
-)
-from weaklink.harness.search.events import (
-    FailureFound,
-    SearchEvent,
-    SearchNotice,
-)
+from weaklink.harness.search.case_source import PlannedRun, RunAssessment, RunBatch
+from weaklink.harness.search.events import FailureFound, SearchEvent, SearchNotice
 from weaklink.harness.search.sweep_cases import SweepCase
 from weaklink.harness.store.run_result import EVIDENCE_CHECK, RunResult
 from weaklink.harness.sweep import databases, request_cases

@@ -15,12 +15,7 @@ from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.sweep.baseline import SweepBaseline
 from weaklink.harness.sweep.extent import SweepExtent
 from weaklink.harness.sweep.options import SweepOptions
-from weaklink.harness.sweep.result import (
-    STATE_FILE,
-    CaseResult,
-    SweepState,
-    load_sweep_state,
-)
+from weaklink.harness.sweep.result import STATE_FILE, CaseResult, SweepState, load_sweep_state
 from weaklink.harness.sweep.selection import CaseSelection
 
 

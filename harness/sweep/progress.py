@@ -5,9 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection
 
-from weaklink.harness.sweep.events import (
-    SweepProgress,
-)
+from weaklink.harness.sweep.events import SweepProgress
 
 PROGRESS_INTERVAL_S = 20.0
 

@@ -8,37 +8,25 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.contracts.scenarios import (
-    EFFECTS_CHECK,
-    ServiceCoverage,
-    SweepFinding,
-)
+from weaklink.harness.contracts.scenarios import EFFECTS_CHECK, ServiceCoverage, SweepFinding
 from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.plan.schema import COMPOSE, Plan
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.search.campaign import CampaignOptions
-from weaklink.harness.search.events import (
-    SearchEvent,
-)
+from weaklink.harness.search.events import SearchEvent
 from weaklink.harness.search.sweep_cases import SweepCase
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.sweep import gaps
 from weaklink.harness.sweep.baseline import SweepBaseline
 from weaklink.harness.sweep.case_table import CaseTable
 from weaklink.harness.sweep.coverage import CoverageTable
-from weaklink.harness.sweep.events import (
-    FindingsConfirmed,
-)
+from weaklink.harness.sweep.events import FindingsConfirmed
 from weaklink.harness.sweep.extent import SweepExtent
 from weaklink.harness.sweep.findings import find_routine_tables, group_findings
 from weaklink.harness.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage
 from weaklink.harness.sweep.options import SweepOptions
-from weaklink.harness.sweep.result import (
-    SweepResult,
-    report_case,
-    write_sweep_reports,
-)
+from weaklink.harness.sweep.result import SweepResult, report_case, write_sweep_reports
 from weaklink.harness.sweep.scenario_gaps import find_scenario_gaps
 
 

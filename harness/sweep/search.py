@@ -12,9 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import (
-    EXIT_OK,
-)
+from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap
@@ -38,22 +36,14 @@ from weaklink.harness.search.case_source import (
     RunAssessment,
     RunBatch,
 )
-from weaklink.harness.search.events import (
-    CampaignStarted,
-    Search,
-    SearchEvent,
-    SearchNotice,
-)
+from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.sweep_cases import SweepCase
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.sweep import gaps
 from weaklink.harness.sweep.admission import RunAdmission
 from weaklink.harness.sweep.baseline import SweepBaseline
 from weaklink.harness.sweep.case_table import CaseTable
-from weaklink.harness.sweep.events import (
-    CaseFinished,
-    StepsRecorded,
-)
+from weaklink.harness.sweep.events import CaseFinished, StepsRecorded
 from weaklink.harness.sweep.extent import UNDECIDED_STATUSES
 from weaklink.harness.sweep.idle_run import observe_idle_run
 from weaklink.harness.sweep.options import SweepOptions

@@ -20,11 +20,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.services.client_config import ClientOptions
-from weaklink.systems.services.program_options import (
-    DumpOptions,
-    HealthcheckOptions,
-    RoleOptions,
-)
+from weaklink.systems.services.program_options import DumpOptions, HealthcheckOptions, RoleOptions
 from weaklink.systems.services.service_options import OneshotRequest, Replicas, StubService
 
 Port = Annotated[int, Meta(ge=1, le=65_535)]

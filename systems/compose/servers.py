@@ -16,12 +16,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from weaklink.harness.contracts.containers import DATABASE_PROTOCOLS
-from weaklink.systems.compose.loader import (
-    ComposeModel,
-    ServiceConfig,
-    get_environment,
-    unescape,
-)
+from weaklink.systems.compose.loader import ComposeModel, ServiceConfig, get_environment, unescape
 from weaklink.systems.compose.logins import DatabaseLogin, list_logins
 
 HTTP_URL = "http://{address}:{client}"

@@ -73,18 +73,11 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.nemesis import REPLACE_NODE, Role
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.formats import etcd_report as report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.systems.databases.database import (
-    BuiltInDatabase,
-    format_section,
-    make_settings,
-)
+from weaklink.systems.databases.database import BuiltInDatabase, format_section, make_settings
 from weaklink.systems.databases.database_options import EtcdOptions
 
 # The PyPI package that has etcd 3.5, and the tool to save and restore snapshots.

@@ -6,13 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.client.mysql import (
-    ASYNCMY,
-    MySqlSession,
-)
-from weaklink.harness.client.sql_session import (
-    SqlClient,
-)
+from weaklink.harness.client.mysql import ASYNCMY, MySqlSession
+from weaklink.harness.client.sql_session import SqlClient
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalClient,

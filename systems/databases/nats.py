@@ -34,17 +34,10 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     format_client_error,
 )
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.systems.databases.database import (
-    OBJECTS,
-    BuiltInDatabase,
-    nest_settings,
-)
+from weaklink.systems.databases.database import OBJECTS, BuiltInDatabase, nest_settings
 from weaklink.systems.databases.database_options import NATS_DEFAULT_SYNC_INTERVAL, NatsOptions
 
 STREAM_NAME = "weaklink"

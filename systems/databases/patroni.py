@@ -15,10 +15,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from weaklink.harness.client.postgres import PostgresSession
-from weaklink.harness.client.sql_session import (
-    SqlClient,
-    SqlStatementError,
-)
+from weaklink.harness.client.sql_session import SqlClient, SqlStatementError
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
     ExternalClient,
@@ -29,10 +26,7 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.databases.database import (
     OBJECTS,

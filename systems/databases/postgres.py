@@ -18,13 +18,8 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from weaklink.harness.client.postgres import (
-    ASYNCPG,
-    PostgresSession,
-)
-from weaklink.harness.client.sql_session import (
-    SqlClient,
-)
+from weaklink.harness.client.postgres import ASYNCPG, PostgresSession
+from weaklink.harness.client.sql_session import SqlClient
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalClient,

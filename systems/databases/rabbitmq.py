@@ -44,10 +44,7 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     format_client_error,
 )
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.databases.database import (

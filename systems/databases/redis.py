@@ -45,18 +45,11 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.contracts.system import manager_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.systems.databases.database import (
-    BuiltInDatabase,
-    format_section,
-    make_settings,
-)
+from weaklink.systems.databases.database import BuiltInDatabase, format_section, make_settings
 from weaklink.systems.databases.database_options import RedisOptions
 
 MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas.

@@ -19,25 +19,14 @@ from typing import Any, TypeVar
 
 from msgspec import Struct, json
 
-from weaklink.harness.client.sql_session import (
-    SqlPreconditionError,
-    SqlSession,
-    execute_setup,
-)
+from weaklink.harness.client.sql_session import SqlPreconditionError, SqlSession, execute_setup
 from weaklink.harness.client.stored_values import sort_elements
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.systems.databases.bootstrap import BootstrapTasks
-from weaklink.systems.databases.database import (
-    OBJECTS,
-    BuiltInDatabase,
-    make_settings,
-)
+from weaklink.systems.databases.database import OBJECTS, BuiltInDatabase, make_settings
 from weaklink.systems.databases.database_options import SqlOptions
 
 # The read-only operations and micro-operations.

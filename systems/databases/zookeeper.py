@@ -40,17 +40,10 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.server_settings import (
-    ServerSetting,
-    SettingReason,
-)
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
-from weaklink.systems.databases.database import (
-    BuiltInDatabase,
-    format_section,
-    make_settings,
-)
+from weaklink.systems.databases.database import BuiltInDatabase, format_section, make_settings
 from weaklink.systems.databases.database_options import ZooKeeperServerOptions
 
 if TYPE_CHECKING:

@@ -20,15 +20,10 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.follower import RaftFollower
-from weaklink.systems.raft.identity import (
-    RaftIdentity,
-)
+from weaklink.systems.raft.identity import RaftIdentity
 from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.limits import RaftLimits
-from weaklink.systems.raft.log import (
-    ConfigurationLog,
-    RaftLog,
-)
+from weaklink.systems.raft.log import ConfigurationLog, RaftLog
 from weaklink.systems.raft.message import (
     AppendAccepted,
     AppendEntries,

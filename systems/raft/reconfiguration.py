@@ -6,14 +6,8 @@ from typing import Any, Protocol
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.log import (
-    with_learner,
-    with_voter,
-    without_member,
-)
-from weaklink.systems.raft.message import (
-    RaftConfiguration,
-)
+from weaklink.systems.raft.log import with_learner, with_voter, without_member
+from weaklink.systems.raft.message import RaftConfiguration
 from weaklink.systems.raft.progress import FollowerProgress
 from weaklink.systems.raft.roles import RaftContext
 

@@ -19,11 +19,7 @@ from weaklink.harness.client.request_rendering import (
     pair_with_paths,
 )
 from weaklink.harness.client.requests import CommandArgv, HttpRequest, check_one_of
-from weaklink.harness.client.sql import (
-    SqlClientFactory,
-    SqlClientOptions,
-    check_statements,
-)
+from weaklink.harness.client.sql import SqlClientFactory, SqlClientOptions, check_statements
 from weaklink.harness.client.text_protocol import (
     TextClientFactory,
     TextRequest,

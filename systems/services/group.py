@@ -9,12 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    collect_errors,
-    raise_errors,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.service_request import make_sender, resolve_request
 from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
@@ -41,18 +36,14 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.systems.databases.database import BuiltInDatabase
 from weaklink.systems.services.commands import capture_command
-from weaklink.systems.services.dependencies import (
-    unknown_service_error,
-)
+from weaklink.systems.services.dependencies import unknown_service_error
 from weaklink.systems.services.placeholders import (
     CA_FILE_PLACEHOLDER,
     empty_placeholders,
     make_service_placeholders,
 )
 from weaklink.systems.services.program import ProgramSystem
-from weaklink.systems.services.service_options import (
-    OneshotRequest,
-)
+from weaklink.systems.services.service_options import OneshotRequest
 from weaklink.systems.services.setup_request import send_setup_request
 from weaklink.systems.services.stub import StubSystem
 

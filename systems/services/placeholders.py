@@ -9,14 +9,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from weaklink.harness.client.request_rendering import (
-    node_placeholders,
-    render_text,
-)
-from weaklink.harness.contracts.external_system import (
-    NodeAddress,
-    NodeAddresses,
-)
+from weaklink.harness.client.request_rendering import node_placeholders, render_text
+from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.history.node_state import NodeId
 
 PlaceholderValues = Mapping[str, Any]

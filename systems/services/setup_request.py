@@ -5,14 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.requests import (
-    RequestKind,
-    ServiceRequest,
-)
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE
-from weaklink.harness.client.service_request import (
-    RequestSender,
-)
+from weaklink.harness.client.service_request import RequestSender
 from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
 from weaklink.harness.history.op import FAIL, OK, invoke
 

@@ -24,16 +24,11 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-)
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE
 from weaklink.harness.contracts.system import node_names
 from weaklink.systems import EXTERNAL_SYSTEMS
-from weaklink.systems.services.dependencies import (
-    ServiceOptions,
-    find_start_order,
-)
+from weaklink.systems.services.dependencies import ServiceOptions, find_start_order
 from weaklink.systems.services.group import ServiceGroup
 from weaklink.systems.services.placeholders import empty_placeholders
 from weaklink.systems.services.program import ProgramSystem

@@ -19,10 +19,7 @@ from weaklink.systems.raft.message import RaftEntry, position_to_index
 from weaklink.systems.raft.replicated_service import ReplicatedService
 from weaklink.systems.zookeeper.client import register_path
 from weaklink.systems.zookeeper.data_tree import Znode, ZnodeChange
-from weaklink.systems.zookeeper.limits import (
-    DEFAULT_LIMITS,
-    ZooKeeperLimits,
-)
+from weaklink.systems.zookeeper.limits import DEFAULT_LIMITS, ZooKeeperLimits
 from weaklink.systems.zookeeper.message import (
     CHILD_WATCH,
     DATA_WATCH,

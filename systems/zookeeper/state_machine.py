@@ -22,10 +22,7 @@ from weaklink.systems.zookeeper.data_tree import (
     ZnodeChange,
     write_size,
 )
-from weaklink.systems.zookeeper.limits import (
-    DEFAULT_LIMITS,
-    ZooKeeperLimits,
-)
+from weaklink.systems.zookeeper.limits import DEFAULT_LIMITS, ZooKeeperLimits
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     Close,

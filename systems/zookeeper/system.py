@@ -80,10 +80,7 @@ from weaklink.systems.raft.timing import RaftTimeouts
 from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 from weaklink.systems.zookeeper.client import ZkSessionClient
 from weaklink.systems.zookeeper.data_tree import DEFAULT_MAX_TREE_BYTES
-from weaklink.systems.zookeeper.limits import (
-    FUZZED_ZOOKEEPER_LIMITS,
-    ZooKeeperLimits,
-)
+from weaklink.systems.zookeeper.limits import FUZZED_ZOOKEEPER_LIMITS, ZooKeeperLimits
 from weaklink.systems.zookeeper.message import (
     AdapterMessage,
     ConnectRequest,

@@ -6,20 +6,11 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from weaklink.harness.base.options import (
-    OptionError,
-    collect_errors,
-    raise_errors,
-)
-from weaklink.harness.client.requests import (
-    RequestKind,
-)
+from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
+from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.application import ClientProvider, RunClock
-from weaklink.harness.contracts.external_system import (
-    NodeAddresses,
-    ObservationCallback,
-)
+from weaklink.harness.contracts.external_system import NodeAddresses, ObservationCallback
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.contracts.system import is_user_class
 from weaklink.harness.properties.syntax import Property

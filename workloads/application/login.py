@@ -15,23 +15,11 @@ from weaklink.harness.client.op_templates import (
     OperationTemplate,
     find_login_references,
 )
-from weaklink.harness.client.outcome import (
-    DefiniteFailureError,
-    describe_failure,
-)
-from weaklink.harness.client.requests import (
-    RequestKind,
-    ServiceRequest,
-)
-from weaklink.harness.client.service_request import (
-    RequestSender,
-    capture_values,
-    make_sender,
-)
+from weaklink.harness.client.outcome import DefiniteFailureError, describe_failure
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
+from weaklink.harness.client.service_request import RequestSender, capture_values, make_sender
 from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.external_system import (
-    NodeAddresses,
-)
+from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.workloads.application.sampler import OperationSampler
 from weaklink.workloads.application.scripts import SCRIPT_TIMEOUT_S
 

@@ -9,11 +9,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.options import (
-    OptionError,
-    collect_errors,
-    raise_errors,
-)
+from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.op_templates import (
     LOGIN,
@@ -23,14 +19,8 @@ from weaklink.harness.client.op_templates import (
     parse_login,
 )
 from weaklink.harness.client.outcome import DefiniteFailureError
-from weaklink.harness.client.requests import (
-    ServiceRequest,
-)
-from weaklink.harness.client.service_request import (
-    RequestSender,
-    make_sender,
-    resolve_request,
-)
+from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.service_request import RequestSender, make_sender, resolve_request
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import (
     ClientSettings,

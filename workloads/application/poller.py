@@ -14,9 +14,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.contracts.application import RunClock
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.external_system import (
-    NodeAddresses,
-)
+from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import SMOKE_RESULT_F, Op, observation
@@ -33,12 +31,7 @@ from weaklink.harness.properties.evidence import find_missing_evidence
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.functions import EvaluationContext
 from weaklink.harness.properties.operations import OperationLog, get_fields
-from weaklink.harness.properties.syntax import (
-    Property,
-    PropertyKind,
-    PythonProperty,
-    QueryProperty,
-)
+from weaklink.harness.properties.syntax import Property, PropertyKind, PythonProperty, QueryProperty
 from weaklink.harness.properties.timing import (
     MIN_POLL_INTERVAL,
     AlwaysMonitor,

@@ -10,34 +10,19 @@ import httpx
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
-from weaklink.harness.base.json_path import (
-    PathNotFoundError,
-    select_path,
-)
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    collect_errors,
-    raise_errors,
-)
-from weaklink.harness.client.http import (
-    NO_CONTENT,
-)
+from weaklink.harness.base.json_path import PathNotFoundError, select_path
+from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
+from weaklink.harness.client.http import NO_CONTENT
 from weaklink.harness.client.http_query import QueryError, fetch_pages
 from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.op_templates import (
-    OperationTemplate,
-)
+from weaklink.harness.client.op_templates import OperationTemplate
 from weaklink.harness.client.outcome import (
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     describe_failure,
 )
-from weaklink.harness.client.request_rendering import (
-    render_text,
-    render_value,
-)
+from weaklink.harness.client.request_rendering import render_text, render_value
 from weaklink.harness.client.requests import (
     EXIT_STATUS,
     ChainedQuery,
@@ -69,10 +54,7 @@ from weaklink.harness.client.service_request import (
 )
 from weaklink.harness.client.services import MultiServiceSystem, QueryableStub, RequestTarget
 from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor
-from weaklink.harness.contracts.external_system import (
-    NodeAddresses,
-    format_client_error,
-)
+from weaklink.harness.contracts.external_system import NodeAddresses, format_client_error
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.operation_report import (
     CAPTURE_FAILED,

@@ -10,14 +10,8 @@ from typing import Any, NamedTuple
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import (
-    LimitExceeded,
-    format_limit_hint,
-    parse_size,
-)
-from weaklink.checker.base.limited_check import (
-    describe_omission,
-)
+from weaklink.checker.base.budget import LimitExceeded, format_limit_hint, parse_size
+from weaklink.checker.base.limited_check import describe_omission
 from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_VALUE
 from weaklink.checker.lookup import (
     JEPSEN_PREFIX,
@@ -33,12 +27,7 @@ from weaklink.checker.lookup import (
 from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.durations import parse_duration_option
 from weaklink.harness.base.errors import UserError, suggest_spelling
-from weaklink.harness.base.exit_codes import (
-    EXIT_OK,
-    EXIT_UNKNOWN,
-    EXIT_USAGE,
-    combine_exit_codes,
-)
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, combine_exit_codes
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli.layout import (
     format_exit_counts,
@@ -48,10 +37,7 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.contracts.checker import (
-    CheckResult,
-    format_log_excerpts,
-)
+from weaklink.harness.contracts.checker import CheckResult, format_log_excerpts
 from weaklink.harness.contracts.findings import Finding, list_remedies
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formats.column_mapping import ColumnMapping

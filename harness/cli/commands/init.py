@@ -12,11 +12,7 @@ from weaklink.harness.cli.terminal import answer_or_prompt, echo
 from weaklink.harness.runner.applications.compose_plan import TRIAL_NOTICE, draft_compose_plan
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.scaffold.document import DOCUMENT_SUFFIXES
-from weaklink.harness.scaffold.starter_plan import (
-    StarterPlan,
-    draft_command_plan,
-    is_openapi_yaml,
-)
+from weaklink.harness.scaffold.starter_plan import StarterPlan, draft_command_plan, is_openapi_yaml
 
 
 def init_plan(command: Sequence[str], openapi: str | None, output: Path) -> int:

@@ -20,11 +20,7 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.runner.checking.recheck import (
-    RecheckedRun,
-    recheck_run,
-    rewrite_report,
-)
+from weaklink.harness.runner.checking.recheck import RecheckedRun, recheck_run, rewrite_report
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import system_name
 from weaklink.harness.runner.publishing.reports import write_index

@@ -12,10 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.exit_codes import (
-    EXIT_OK,
-    combine_exit_codes,
-)
+from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import STATUS_LABELS
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
@@ -24,10 +21,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.executors.execution import (
-    LOCAL_EXECUTOR,
-    ExecutorConfig,
-)
+from weaklink.harness.runner.executors.execution import LOCAL_EXECUTOR, ExecutorConfig
 from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides

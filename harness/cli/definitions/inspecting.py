@@ -12,9 +12,7 @@ from weaklink.harness.cli.definitions.shared import (
     json_option,
     results_dir_option,
 )
-from weaklink.harness.cli.help_format import (
-    argument,
-)
+from weaklink.harness.cli.help_format import argument
 
 
 class ModelOption(click.Option):

@@ -6,19 +6,9 @@ from pathlib import Path
 
 import click
 
-from weaklink.harness.cli.definitions.shared import (
-    define_command,
-    json_option,
-    results_dir_option,
-)
-from weaklink.harness.cli.global_options import (
-    quiet_option,
-    verbose_option,
-)
-from weaklink.harness.cli.help_format import (
-    SectionedGroup,
-    argument,
-)
+from weaklink.harness.cli.definitions.shared import define_command, json_option, results_dir_option
+from weaklink.harness.cli.global_options import quiet_option, verbose_option
+from weaklink.harness.cli.help_format import SectionedGroup, argument
 
 
 @click.group("maelstrom", cls=SectionedGroup)

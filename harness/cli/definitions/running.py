@@ -23,9 +23,7 @@ from weaklink.harness.cli.definitions.shared import (
     shard_option,
     time_limit_option,
 )
-from weaklink.harness.cli.help_format import (
-    argument,
-)
+from weaklink.harness.cli.help_format import argument
 from weaklink.harness.cli.reported_command import ReportedCommand
 
 

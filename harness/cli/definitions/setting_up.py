@@ -14,11 +14,7 @@ from weaklink.harness.cli.definitions.shared import (
     plans_argument,
     set_option,
 )
-from weaklink.harness.cli.help_format import (
-    YAML_SUFFIXES,
-    CommandWithProgram,
-    argument,
-)
+from weaklink.harness.cli.help_format import YAML_SUFFIXES, CommandWithProgram, argument
 
 
 @define_command(

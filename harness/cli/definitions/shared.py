@@ -9,14 +9,8 @@ from typing import Any
 import click
 
 from weaklink.harness.cli.completion import complete_plan
-from weaklink.harness.cli.global_options import (
-    quiet_option,
-    verbose_option,
-)
-from weaklink.harness.cli.help_format import (
-    CommandWithExamples,
-    argument,
-)
+from weaklink.harness.cli.global_options import quiet_option, verbose_option
+from weaklink.harness.cli.help_format import CommandWithExamples, argument
 
 DEFAULT_RESULTS_DIR = Path("results")
 CONTEXT_SETTINGS = {

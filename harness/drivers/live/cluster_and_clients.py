@@ -12,10 +12,7 @@ from typing import TYPE_CHECKING, cast
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    SupportsContainers,
-)
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,

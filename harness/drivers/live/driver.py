@@ -31,11 +31,7 @@ from weaklink.harness.contracts.driver import (
     WakeCommand,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import (
-    ALL_ACTIONS,
-    Action,
-    StartNode,
-)
+from weaklink.harness.contracts.nemesis import ALL_ACTIONS, Action, StartNode
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers

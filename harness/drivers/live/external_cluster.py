@@ -34,10 +34,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.checkpoints import SupportsCheckpoints
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    fetch_state,
-)
+from weaklink.harness.contracts.external_system import ExternalSystem, fetch_state
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,

@@ -32,12 +32,7 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import (
-    ALL_ACTIONS,
-    CLIENTS,
-    DropLinks,
-    ShapeLinks,
-)
+from weaklink.harness.contracts.nemesis import ALL_ACTIONS, CLIENTS, DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.steps import StepReached
 from weaklink.harness.contracts.system import System, all_node_ids

@@ -10,10 +10,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.process_sim import procfs_waits, seccomp
-from weaklink.harness.drivers.process_sim.guest_requests import (
-    ONLY_PYTHON_MESSAGE,
-    ProcessControl,
-)
+from weaklink.harness.drivers.process_sim.guest_requests import ONLY_PYTHON_MESSAGE, ProcessControl
 from weaklink.harness.drivers.process_sim.host import TURN_TIMEOUT_S, GuestProcess, peer_pid
 from weaklink.harness.drivers.process_sim.nondeterminism import NATIVE_LOG_SUFFIX
 from weaklink.harness.drivers.process_sim.workspace import SimulationWorkspace

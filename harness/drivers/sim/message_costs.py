@@ -9,10 +9,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-)
+from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import Message

@@ -21,15 +21,8 @@ from weaklink.harness.contracts.state_machine import (
     NodeStateMachine,
     Send,
 )
-from weaklink.harness.contracts.system import (
-    DelegatingSystem,
-    InvariantChecker,
-    StateMachineSystem,
-)
-from weaklink.harness.drivers.sim.divergence import (
-    StateSample,
-    make_sample,
-)
+from weaklink.harness.contracts.system import DelegatingSystem, InvariantChecker, StateMachineSystem
+from weaklink.harness.drivers.sim.divergence import StateSample, make_sample
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.drivers.sim.introspection import (
     FieldSnapshot,
@@ -51,10 +44,7 @@ from weaklink.harness.store.recorded_steps import (
 )
 from weaklink.harness.store.recording import MessageOutcome, StateRecord
 from weaklink.harness.store.recording_builder import RawRecording
-from weaklink.harness.store.recording_focus import (
-    TimeWindow,
-    is_in_windows,
-)
+from weaklink.harness.store.recording_focus import TimeWindow, is_in_windows
 
 
 class StopReplay(BaseException):

@@ -37,10 +37,7 @@ from weaklink.harness.store.causal_trace import (
     select_invariant_steps,
     select_operation_steps,
 )
-from weaklink.harness.store.recorded_steps import (
-    RecordedStep,
-    ValueFormatter,
-)
+from weaklink.harness.store.recorded_steps import RecordedStep, ValueFormatter
 from weaklink.harness.store.recording import Recording
 from weaklink.harness.store.recording_builder import build_recording
 from weaklink.harness.store.recording_focus import (

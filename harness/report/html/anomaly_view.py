@@ -13,11 +13,7 @@ from weaklink.harness.contracts.checker import (
     PartialLinearization,
     format_log_excerpts,
 )
-from weaklink.harness.history.formatting import (
-    format_call_label,
-    format_route,
-    sanitize_line,
-)
+from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.html.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.dependency_graph import (

@@ -5,9 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from weaklink.harness.history.formatting import (
-    strip_control_chars,
-)
+from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.report.verdict_text import format_metric, tabulate_records
 
 if TYPE_CHECKING:

@@ -15,10 +15,7 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.workload import SystemInfo
-from weaklink.harness.history.formatting import (
-    pluralize,
-    sanitize_line,
-)
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan, format_hosts
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
@@ -35,10 +32,7 @@ from weaklink.harness.report.html.anomaly_view import (
     build_anomaly_view,
     build_failure_view,
 )
-from weaklink.harness.report.html.environment import (
-    create_jinja_env,
-    read_stylesheet,
-)
+from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.html.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.html.page_data import build_page_data, encode_page_data
 from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
@@ -54,21 +48,11 @@ from weaklink.harness.report.verdict_text import (
     format_heading,
     summarize_verdicts,
 )
-from weaklink.harness.report.warnings import (
-    describe_seeded_bugs,
-)
+from weaklink.harness.report.warnings import describe_seeded_bugs
 from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.store.recording import RECORDING_FILE
-from weaklink.harness.store.run_directory import (
-    SEQUENCE_PLOT_FILE,
-    safe_read_bytes,
-    write_atomic,
-)
-from weaklink.harness.store.run_result import (
-    CheckOutcome,
-    describe_outcome,
-    primary_failures,
-)
+from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE, safe_read_bytes, write_atomic
+from weaklink.harness.store.run_result import CheckOutcome, describe_outcome, primary_failures
 
 if TYPE_CHECKING:
     pass

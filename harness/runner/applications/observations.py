@@ -9,9 +9,7 @@ from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.contracts.traffic import find_undecoded_traffic
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.run_result import (
-    RunResult,
-)
+from weaklink.harness.store.run_result import RunResult
 
 
 def add_observations(result: RunResult, plan: Plan, history: History) -> RunResult:

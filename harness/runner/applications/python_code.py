@@ -7,12 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    collect_errors,
-    raise_errors,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations, PythonOperation
 from weaklink.harness.properties.syntax import PythonProperty

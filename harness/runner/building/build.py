@@ -19,11 +19,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import (
-    PlanError,
-    SourceLocation,
-    ValidationIssue,
-)
+from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, format_path
 from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol

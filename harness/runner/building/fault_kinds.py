@@ -4,21 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from weaklink.harness.base.options import (
-    OptionPath,
-)
-from weaklink.harness.contracts.nemesis import (
-    CUSTOM_FAULT,
-    FAULT_ALIASES,
-    FAULT_KINDS,
-)
-from weaklink.harness.contracts.system import (
-    is_import_path,
-)
-from weaklink.harness.plan.schema import (
-    ComponentSpec,
-    Plan,
-)
+from weaklink.harness.base.options import OptionPath
+from weaklink.harness.contracts.nemesis import CUSTOM_FAULT, FAULT_ALIASES, FAULT_KINDS
+from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 
 def fault_kind(fault: str) -> str:

@@ -12,11 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    OptionPath,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -27,10 +23,7 @@ from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_pack
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.fault_limits import may_destroy_data
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan, try_build
-from weaklink.harness.runner.building.system_config import (
-    locate_errors,
-    log_rules,
-)
+from weaklink.harness.runner.building.system_config import locate_errors, log_rules
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_representative_nodes
 

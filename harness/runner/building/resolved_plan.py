@@ -31,10 +31,7 @@ from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_se
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.seeded_bugs import without_bug
-from weaklink.harness.runner.building.system_config import (
-    effective_system,
-    path_in_plan,
-)
+from weaklink.harness.runner.building.system_config import effective_system, path_in_plan
 
 if TYPE_CHECKING:
     from weaklink.harness.properties.python_declarations import PythonDeclarations

@@ -10,18 +10,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    OptionPath,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    SupportsBackup,
-)
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsBackup
 from weaklink.harness.contracts.nemesis import (
     CORRUPT_FILE,
     EXTERNAL_SYSTEM_ACTIONS,

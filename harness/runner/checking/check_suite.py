@@ -18,12 +18,7 @@ from weaklink.checker.base.limited_check import (
 )
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import (
-    Checker,
-    CheckResult,
-    CheckStages,
-    iter_check_stages,
-)
+from weaklink.harness.contracts.checker import Checker, CheckResult, CheckStages, iter_check_stages
 from weaklink.harness.history.history import History
 
 LIMIT_HINTS = (

@@ -43,11 +43,7 @@ from weaklink.checker.lookup import (
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
-from weaklink.harness.base.exit_codes import (
-    EXIT_FAILED,
-    EXIT_OK,
-    EXIT_UNKNOWN,
-)
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
 from weaklink.harness.contracts.checker import (
     Checker,

@@ -7,32 +7,20 @@ from collections.abc import Mapping
 from weaklink.checker.run import node_reports
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
-from weaklink.harness.contracts.checker import (
-    Checker,
-    CheckResult,
-    Verdict,
-)
-from weaklink.harness.contracts.driver import (
-    DriverResult,
-)
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
+from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.runner.driving import (
-    FinishedRun,
-    has_forbidden_patterns,
-)
+from weaklink.harness.runner.driving import FinishedRun, has_forbidden_patterns
 from weaklink.harness.store.error_findings import (
     error_to_finding,
     summarize_errors,
     violation_to_finding,
 )
-from weaklink.harness.store.run_result import (
-    END_OF_RUN_CHECKS,
-    EVIDENCE_CHECK,
-)
+from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK
 
 
 def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:

@@ -15,11 +15,7 @@ from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import (
-    CheckResult,
-    Verdict,
-    ViolationAlarm,
-)
+from weaklink.harness.contracts.checker import CheckResult, Verdict, ViolationAlarm
 from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.history.history import History
@@ -40,10 +36,7 @@ from weaklink.harness.runner.checking.accepted_failures import (
     mark_accepted_checks,
 )
 from weaklink.harness.runner.checking.check_suite import note_omissions
-from weaklink.harness.runner.driving import (
-    FinishedRun,
-    RunStart,
-)
+from weaklink.harness.runner.driving import FinishedRun, RunStart
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import (

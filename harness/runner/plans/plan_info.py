@@ -16,10 +16,7 @@ from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.components import (
-    build_system,
-    system_spec,
-)
+from weaklink.harness.runner.building.components import build_system, system_spec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.seeded_bugs import bugs_in_plan
 from weaklink.harness.runner.building.system_config import effective_traits

@@ -24,12 +24,7 @@ from weaklink.harness.runner.publishing.reports import note_skipped_runs, write_
 from weaklink.harness.store import failure_db
 from weaklink.harness.store.job_status import JobStatus, load_job_status
 from weaklink.harness.store.run_directory import safe_read_bytes
-from weaklink.harness.store.triage import (
-    NEW,
-    REGRESSED,
-    FailureGroup,
-    load_triage,
-)
+from weaklink.harness.store.triage import NEW, REGRESSED, FailureGroup, load_triage
 
 MAX_NEW_ISSUES = 5  # Per session, because one bug can have many signatures.
 MAX_ISSUE_PAGES = 20  # Limits the search of open issues.

@@ -6,15 +6,8 @@ from weaklink.harness.base.errors import describe_exception
 from weaklink.harness.base.run_notes import NoteCode, find_nondeterminism_codes
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.runner.checking.run_checks import (
-    start_checks,
-)
-from weaklink.harness.runner.driving import (
-    FinishedRun,
-    RunStart,
-    build_test,
-    run_and_record,
-)
+from weaklink.harness.runner.checking.run_checks import start_checks
+from weaklink.harness.runner.driving import FinishedRun, RunStart, build_test, run_and_record
 from weaklink.harness.runner.executors.subprocess_run import run_timeout
 from weaklink.harness.store.replay_result import ReplayResult, ReplayStatus, find_first_difference
 from weaklink.harness.store.run_result import (

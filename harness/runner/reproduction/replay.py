@@ -11,10 +11,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, parse_duration_flag
 from weaklink.harness.base.errors import UserError, suggest_spelling
-from weaklink.harness.base.exit_codes import (
-    EXIT_FAILED,
-    EXIT_OK,
-)
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.replay_comparison import normalize_events
@@ -24,9 +21,7 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import driver_kind
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.reproduction.repro_command import (
-    format_replay_command,
-)
+from weaklink.harness.runner.reproduction.repro_command import format_replay_command
 from weaklink.harness.store.replay_result import find_first_difference
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,

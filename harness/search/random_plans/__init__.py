@@ -32,9 +32,7 @@ from weaklink.harness.search.random_plans.cluster_config import (
     randomize_config,
     try_changes,
 )
-from weaklink.harness.search.random_plans.fault_schedules import (
-    FaultSampler,
-)
+from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 from weaklink.harness.search.random_plans.run_size import choose_run_size, extend_for_liveness
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults, is_reusable

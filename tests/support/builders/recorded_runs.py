@@ -12,9 +12,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.store.recorded_steps import ValueFormatter
-from weaklink.harness.store.recording import (
-    Recording,
-)
+from weaklink.harness.store.recording import Recording
 from weaklink.harness.store.recording_focus import RecordingFocus
 
 KEYS = (0, 1)

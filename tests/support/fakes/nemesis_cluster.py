@@ -44,11 +44,7 @@ from weaklink.harness.contracts.nemesis import (
     WipeNode,
 )
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
-from weaklink.harness.injection.actions import (
-    NodeFaults,
-    admin_op_result,
-    skip_reason,
-)
+from weaklink.harness.injection.actions import NodeFaults, admin_op_result, skip_reason
 from weaklink.harness.injection.executor import NemesisExecutor
 from weaklink.harness.injection.quorum_guard import QuorumGuard
 from weaklink.nemesis import REGISTRY

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink import (
-    checker,
-)
+from weaklink import checker
 from weaklink.harness.base.plugins import import_object
 
 

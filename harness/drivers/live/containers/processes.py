@@ -24,12 +24,7 @@ from weaklink.harness.drivers.live.containers.engine import (
 from weaklink.harness.drivers.live.containers.helper import HelperContainer
 from weaklink.harness.drivers.live.containers.project import EngineProject
 from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.hosts.host import (
-    KILLED,
-    STOPPED,
-    ControlPipe,
-    ProcessSpec,
-)
+from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED, ControlPipe, ProcessSpec
 from weaklink.harness.history.node_state import NodeId
 
 EXIT_TIMEOUT_S = 60.0  # A busy engine takes seconds to report an exit.

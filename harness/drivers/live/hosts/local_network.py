@@ -13,10 +13,7 @@ from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.faketime import add_reuseport_preload
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.network import peer_identity
-from weaklink.harness.drivers.live.port_reservation import (
-    PortReservation,
-    find_free_ports,
-)
+from weaklink.harness.drivers.live.port_reservation import PortReservation, find_free_ports
 from weaklink.harness.history.node_state import NodeId
 
 

@@ -11,11 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    DropLinks,
-    ShapeLinks,
-)
+from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.contracts.stub_calls import RunCertificate

@@ -11,9 +11,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from weaklink.harness.contracts.nemesis import (
-    DirectedLink,
-)
+from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 from weaklink.harness.drivers.live.network.relay_interception import (

@@ -29,12 +29,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_HINT
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    DirectedLink,
-    DropLinks,
-    ShapeLinks,
-)
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.tcp_info import read_tcp_activity

@@ -7,10 +7,7 @@ from typing import Any
 import pytest
 
 from weaklink.checker.effects.profiles import learn_profile
-from weaklink.checker.effects.reference import (
-    find_deviations,
-    learn_reference,
-)
+from weaklink.checker.effects.reference import find_deviations, learn_reference
 from weaklink.harness.contracts.effects import (
     MAX_RECORDED_ROWS,
     ChangeKind,

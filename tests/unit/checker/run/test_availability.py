@@ -7,9 +7,7 @@ from typing import Any
 
 from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from tests.support.seeds import Seeds
-from weaklink import (
-    AvailabilityChecker,
-)
+from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.analysis.outages import Outage, longest_outage
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict

@@ -7,9 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.builders.histories import history_from_rows, ok_op
-from weaklink import (
-    ConvergenceChecker,
-)
+from weaklink import ConvergenceChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History

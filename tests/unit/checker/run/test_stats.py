@@ -5,10 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.builders.histories import build_history, ok_op
-from weaklink import (
-    AvailabilityChecker,
-    StatsChecker,
-)
+from weaklink import AvailabilityChecker, StatsChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History

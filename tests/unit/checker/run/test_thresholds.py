@@ -9,11 +9,7 @@ import yaml
 
 from tests.support.builders.histories import build_history, fault_op, ok_op
 from tests.unit.checker.run.test_faults_applied import partition_events
-from weaklink import (
-    CasRegisterModel,
-    LinearizabilityChecker,
-    ThresholdChecker,
-)
+from weaklink import CasRegisterModel, LinearizabilityChecker, ThresholdChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History

@@ -9,9 +9,7 @@ import pytest
 from tests.support.builders.histories import build_history, fault_op
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.harness.analysis.fault_intervals import (
-    find_fault_intervals,
-)
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS
 from weaklink.harness.report.plots.panels import list_fault_bands
 from weaklink.harness.store.history_loader import load

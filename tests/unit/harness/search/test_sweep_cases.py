@@ -9,12 +9,7 @@ from msgspec.structs import replace
 
 from tests.support.fakes.intercepted_connection import FakeConnection
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.steps import (
-    Step,
-    StepEffect,
-    StepEvent,
-    StepKind,
-)
+from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepKind
 from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
 from weaklink.harness.protocols.decoder import Request
 from weaklink.harness.search.sweep_cases import SweepTargets, list_cases

@@ -11,13 +11,7 @@ import pytest
 from tests.support.fakes.intercepted_connection import FakeConnection
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.steps import (
-    Step,
-    StepEffect,
-    StepEvent,
-    StepFault,
-    StepKind,
-)
+from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepFault, StepKind
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepStatus
 from weaklink.harness.sweep.gaps import (

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.systems.zookeeper.limits import (
-    DEFAULT_LIMITS,
-)
+from weaklink.systems.zookeeper.limits import DEFAULT_LIMITS
 from weaklink.systems.zookeeper.message import (
     ConnectRequest,
     ConnectResponse,

@@ -11,9 +11,7 @@ from msgspec import json
 from tests.support.seeds import Seeds
 from weaklink.systems.raft.message import RaftEntry
 from weaklink.systems.zookeeper.data_tree import ZNODE_OVERHEAD_BYTES, DataTree, split_path
-from weaklink.systems.zookeeper.limits import (
-    DEFAULT_LIMITS,
-)
+from weaklink.systems.zookeeper.limits import DEFAULT_LIMITS
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     CheckVersion,
@@ -29,10 +27,7 @@ from weaklink.systems.zookeeper.message import (
     ZkSuccess,
     format_session_id,
 )
-from weaklink.systems.zookeeper.state_machine import (
-    AppliedWrite,
-    ZooKeeperStateMachine,
-)
+from weaklink.systems.zookeeper.state_machine import AppliedWrite, ZooKeeperStateMachine
 
 EXPIRED = ZkFailure("SessionExpired")
 MOVED = ZkFailure("SessionMoved")

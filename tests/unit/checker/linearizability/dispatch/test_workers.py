@@ -14,10 +14,7 @@ import pytest
 from tests.support.builders.histories import build_history, ok_op
 from tests.unit.checker.linearizability.test_checker import hard_and_easy_history, hard_history
 from weaklink import CasRegisterModel
-from weaklink.checker.base.budget import (
-    UnlimitedBudget,
-    default_budget,
-)
+from weaklink.checker.base.budget import UnlimitedBudget, default_budget
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
 from weaklink.checker.linearizability.dispatch.scheduler import KeyProgress
 from weaklink.checker.linearizability.dispatch.workers import CheckWorkerPool, distribute_keys
