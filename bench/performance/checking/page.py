@@ -18,7 +18,8 @@ PAGE = """\
 
 This page gives the cost of `weaklink check FILE --model cas-register` as a user measures it: the
 CPU time and peak memory of the whole command, including startup, parsing, and the counterexample of
-an invalid history. [The algorithms](../explanation/algorithms.md) have their own page.
+an invalid history. The files are JSON Lines with integer values; [other formats](formats.md) take
+longer. [The algorithms](../explanation/algorithms.md) have their own page.
 
 {table}
 
