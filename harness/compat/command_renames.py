@@ -87,10 +87,7 @@ def translate_arguments(root: Any, arguments: Sequence[str]) -> tuple[list[str],
             command = command.commands[new]
         else:
             translated.append(argument)
-            # `init` passes everything after its first positional argument to the user's program.
-            if argument == "--" or not command.context_settings.get(
-                "allow_interspersed_args", True
-            ):
+            if argument == "--":
                 break
     warnings = [
         f"warning: `{old}` is deprecated; use `{new}`"
