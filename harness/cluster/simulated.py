@@ -60,7 +60,7 @@ def main() -> None:
         with open_session(build_config(setup, SimulatedHosts.kind), setup, send) as session:
             session.blocking.run_coroutine(_poll_input(session))
     except WeaklinkError as error:
-        call_simulator("over", pickle.dumps(error), "")
+        call_simulator("finish", pickle.dumps(error), "")
 
 
 async def _poll_input(session: ClusterSession) -> None:

@@ -105,4 +105,4 @@ def main() -> None:
             result: Any = LiveDriver().drive(setup, RemoteInterpreter(), on_status)
     except WeaklinkError as error:
         result = error
-    call_simulator("over", pickle.dumps(result), setup.hook.effect if setup.hook else "")
+    call_simulator("finish", pickle.dumps(result), setup.hook.effect if setup.hook else "")

@@ -68,15 +68,15 @@ class GuestRequests:
         self._terminal_modes: list[Any] = []  # As they were before a debugger used the terminal.
         self.handlers: dict[str, Callable[..., Any]] = {
             "choose": self._choose,
-            "doomed": self._reach_kill_point,
+            "kill point reached": self._reach_kill_point,
             "fork": lambda process: simulator.fork(process).sim_pid,
             "kill": self._send_signal,
             "look": self._wake_neighbors,
             "note": self._add_note,
-            "outside": self.reject_real_socket,
+            "real socket": self.reject_real_socket,
             "quit": self._quit_debugger,
             "started": self._register_pid,
-            "suspect": self._register_native_library,
+            "native library": self._register_native_library,
             "sync": self._sync,
             "terminal": self._claim_terminal,
             "thread": self._thread_delay,

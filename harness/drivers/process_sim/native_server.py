@@ -384,7 +384,7 @@ class NativeServer(GuestProcess):
     def _send_response(self, endpoint_id: int, data: bytes) -> None:
         """Queue the server's response `data` for the client connection `endpoint_id`."""
         if self._responses_until_kill == 1:
-            self._outbox.append(("doomed", "before answering"))
+            self._outbox.append(("kill point reached", "before answering"))
         else:
             self._responses_until_kill = max(0, self._responses_until_kill - 1)
             self._outbox.append(("data", endpoint_id, data))

@@ -24,7 +24,7 @@ def prepare_disk(node_dir: str) -> list[str]:
     Raises:
         InfrastructureError: If the simulator cannot track them.
     """
-    call_simulator("keep", Path(node_dir).name, node_dir)
+    call_simulator("track durability", Path(node_dir).name, node_dir)
     return []
 
 
@@ -42,5 +42,5 @@ def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -
     Returns:
         The numbers of "files" and "bytes" that were lost; see `power_loss.apply_power_loss`.
     """
-    lost: dict[str, int] = call_simulator("lose", Path(node_dir).name, torn, fraction)
+    lost: dict[str, int] = call_simulator("power loss", Path(node_dir).name, torn, fraction)
     return lost

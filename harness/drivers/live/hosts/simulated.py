@@ -199,11 +199,11 @@ class SimulatedProcessHandle:
         Returns:
             A description of what the process was doing when it was killed, or "".
         """
-        if state == KILLED and call_simulator("doom", self.pid):
+        if state == KILLED and call_simulator("arm kill point", self.pid):
             with suppress(TimeoutError):
                 async with asyncio.timeout(KILL_POINT_TIMEOUT_S):
                     await self.exited.wait()
-        kill_point: str = call_simulator("make", self._host, self.pid, state)
+        kill_point: str = call_simulator("set process state", self._host, self.pid, state)
         return kill_point
 
     def may_be_child(self, handle: int) -> bool:

@@ -38,7 +38,7 @@ class SimulatedNetwork(ExternalNetwork):
         await super().open(fabric)
         for node, address in self.addresses.items():
             for port in address.ports.values():
-                call_simulator("lead", port, node)
+                call_simulator("route port", port, node)
         if self._config.intercepts_requests:
             # Queries and health checks connect from the clients' host too, but must not be
             # intercepted. The clients therefore get other ports for the same listeners.
@@ -69,14 +69,14 @@ class SimulatedFabric(NetworkFabric):
     kind = "simulated"
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        call_simulator("disturb", msgspec.msgpack.encode(action))
+        call_simulator("link fault", msgspec.msgpack.encode(action))
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        counts: dict[str, int] = call_simulator("mend", tag)
+        counts: dict[str, int] = call_simulator("heal", tag)
         return counts
 
     async def collect_traffic(self) -> dict[str, int]:
-        return {"passed": call_simulator("passed")}
+        return {"passed": call_simulator("segment count")}
 
 
 class SimulatedInterception:

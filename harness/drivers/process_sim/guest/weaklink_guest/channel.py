@@ -166,7 +166,7 @@ def await_kill(kill_point: str) -> "NoReturn":
 
     `kill_point` describes that point for the report, such as "after sending".
     """
-    outbox.append(("doomed", kill_point))  # Earlier messages are still delivered.
+    outbox.append(("kill point reached", kill_point))  # Earlier messages are still delivered.
     while True:
         send("wait")
         receive()

@@ -141,7 +141,7 @@ class PatchingFinder:
             message = f"No module named {name!r} (Weaklink hides it in simulations)"
             raise ModuleNotFoundError(message, name=name)
         if name in NATIVE_SOCKET_MODULES and machinery.PathFinder.find_spec(name):
-            channel.request("suspect", name, NATIVE_SOCKET_MODULES[name])
+            channel.request("native library", name, NATIVE_SOCKET_MODULES[name])
         if name not in MODULE_PATCHES:
             return None
         spec = machinery.PathFinder.find_spec(name, path, target)

@@ -342,7 +342,7 @@ def _on_real_child_exit(pid: int, status: int) -> None:
     program, pidfd = _real_children.pop(pid)
     files.close(pidfd)
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:
-        channel.outbox.append(("outside", program))
+        channel.outbox.append(("real socket", program))
 
 
 def _await_real_child(pid: int, options: int) -> None:
@@ -387,7 +387,7 @@ def waitpid(pid: int, options: int) -> tuple[int, int]:
     _zombies.remove(sim_pid)
     _, status = _waitpid(_real_pids.pop(sim_pid), 0)
     if os.WTERMSIG(status) == signal.SIGSYS:  # The seccomp filter has killed it.
-        channel.outbox.append(("outside",))
+        channel.outbox.append(("real socket",))
     return sim_pid, status
 
 

@@ -277,7 +277,8 @@ def _endpoint_handler(handler: "Callable[..., None]") -> "Callable[..., None]":
     return handle
 
 
-event_handlers: "dict[str, Callable[..., object]]" = {  # By event name.
+# By event name. The names are hashed into a run's trace, so changing one invalidates saved runs.
+event_handlers: "dict[str, Callable[..., object]]" = {
     "data": _endpoint_handler(_on_data),
     "open": _endpoint_handler(_on_connected),
     "over": _endpoint_handler(_on_eof),
