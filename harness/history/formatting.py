@@ -210,6 +210,15 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
     return PhraseTemplate(long, row.short, row.values)
 
 
+def is_acknowledgment(call: Call) -> bool:
+    """Return whether an operation succeeded with a result that its description leaves out."""
+    f = call.invoke.f
+    if not call.is_ok or f in QUERY_OPS:
+        return False
+    result = call.last_op.value
+    return result is None or (result == call.invoke.value and f != "increment")
+
+
 def _describe_outcome(call: Call) -> PhraseTemplate:
     """Return a phrase for how an operation ended, such as "returned 4" or "failed"."""
     f = call.invoke.f
@@ -227,8 +236,7 @@ def _describe_outcome(call: Call) -> PhraseTemplate:
             return PhraseTemplate("failed", "✗", [])
         reason = UnquotedText(format_op_error(completion.code, 20))
         return PhraseTemplate("failed", "✗ {}", [reason])
-    is_echo = completion.value == call.invoke.value and f != "increment"
-    if f not in QUERY_OPS and (completion.value is None or is_echo):
+    if is_acknowledgment(call):
         return PhraseTemplate("was acknowledged", "✓")
     summary = _summarize_result(call, completion.value)
     long = "was acknowledged" if f in WRITE_OPS else "returned {0}"

@@ -140,13 +140,11 @@ def explain_key(
     shown_ids = {op.op_id for op in explanation.ops} - explanation.optional_ids
     if explanation.failed_op_id is not None:
         shown_ids.add(explanation.failed_op_id)
-    anomaly = add_required_responses(
-        history,
-        anomaly,
-        explanation.required_ids or responses.find_required(shown_ids),
-        original_model,
-    )
-    notes = (*describe_hidden_results(history, model, ops, anomaly), *anomaly.notes)
+    required_ids = explanation.required_ids or responses.find_required(shown_ids)
+    anomaly = add_required_responses(history, anomaly, required_ids, original_model)
+    cited = set(anomaly.counterexample) - set(anomaly.optional_ops)
+    cited_ids = {op_id for op_id in (*shown_ids, *required_ids) if history.op_index(op_id) in cited}
+    notes = (*describe_hidden_results(history, model, ops, cited_ids), *anomaly.notes)
     headline = generic.format_headline(context)
     finding = make_op_finding(explanation.code, headline, get_call(history, context.culprit.op_id))
     anomaly = replace(anomaly, notes=notes, headline=headline, finding=finding)

@@ -15,17 +15,19 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
+from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.encode import encode_as_indeterminate
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
     Operation,
     as_of_rank,
+    as_op_table,
     classify_ops,
-    select_ops,
 )
 from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
 from weaklink.checker.linearizability.explain.counterexample import (
@@ -39,11 +41,11 @@ from weaklink.checker.linearizability.explain.irrelevant_ops import (
     drop_irrelevant_ops,
     get_resulting_state,
 )
-from weaklink.checker.linearizability.explain.messages.phrases import describe_op
+from weaklink.checker.linearizability.explain.messages.phrases import describe_op, get_call
+from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, OpClass, as_model, is_bundled
-from weaklink.checker.models.kv import KvFetchAppendModel, KvModel
-from weaklink.checker.models.lock import FencedLockModel, LeasedLockModel
-from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
+from weaklink.checker.models.kv import KvModel
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness.contracts.checker import Anomaly, CheckBudget
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import iter_single_key_ops
@@ -55,6 +57,9 @@ MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks tog
 MIN_BISECTION_RECHECKS = 20  # Bisection cannot succeed if the work limit allows fewer.
 MAX_PRUNING_STEPS = 20_000  # For finding the irrelevant operations of one recheck.
 MAX_SUSPECTS = 12  # Listing more attempts to write a value would bury the conflict itself.
+# For finding out whether a model uses a result.
+MAX_SAMPLED_OPS = 10
+MAX_SAMPLED_STATES = 30
 OMITTED_RESPONSES_NOTE = (
     "the violation may also depend on the responses to other operations{}, which are not shown"
 )
@@ -396,28 +401,48 @@ def _find_non_echo_increment(
 
 
 def describe_hidden_results(
-    history: History, model: Model, ops: Sequence[Operation], anomaly: Anomaly
+    history: History, model: Model, ops: Sequence[Operation], cited_ids: Collection[int]
 ) -> Iterator[str]:
     """Yield notes such as "... returned 3" for results that a violation's plot omits.
 
-    When an operation's result equals its argument, the plot shows only "ok". The reader still needs
-    the result if it is a counter value, a version, a previous string or a fencing token.
+    When an operation's result is None or equals its argument, the plot may show only "ok". The
+    reader still needs the result if the model uses it, as with a version or a fencing token.
+
+    Args:
+        history: The history that was checked.
+        model: The model of the key.
+        ops: The operations of the key.
+        cited_ids: The IDs of the operations whose responses the counterexample relies on.
     """
-    shown = set(anomaly.counterexample) - set(anomaly.optional_ops)
-    ops_by_model = {
-        VersionedRegisterModel: ("write", "cas"),
-        KvFetchAppendModel: ("append",),
-        FencedLockModel: ("acquire",),
-        LeasedLockModel: ("acquire",),
+    calls = {op_id: get_call(history, op_id) for op_id in cited_ids}
+    self_evident = {*model.echo_ops, "txn"}  # A transaction is shown with what it read.
+    hidden_ids = {
+        op_id
+        for op_id, call in calls.items()
+        if formatting.is_acknowledgment(call) and call.invoke.f not in self_evident
     }
-    op_names = ops_by_model.get(type(model), ("increment",))
-    for op in select_ops(ops, lambda f, _: f in op_names):
-        if op.is_certain and op.result is not None:
-            invocation = history.ops[op.op_id]
-            completion = history.ops[history.partner[op.op_id]]
-            is_hidden = (
-                values_equal(invocation.value, completion.value) and invocation.f != "increment"
-            )
-            if history.op_index(op.op_id) in shown and is_hidden:
-                value_text = formatting.format_value(completion.value)
-                yield f"{describe_op(history, op)} returned {value_text}"
+    if not hidden_ids:
+        return
+
+    op_ids = as_list(as_op_table(ops).columns[3])
+    cited = [ops[row] for row, op_id in enumerate(op_ids) if op_id in calls]
+    first_ops = [ops[row] for row in range(min(len(ops), MAX_SAMPLED_OPS))]
+    states = _sample_states(model, [*cited[-MAX_SAMPLED_OPS:], *first_ops])
+    for op in cited:
+        if op.op_id in hidden_ids and _uses_result(model, op, states):
+            value_text = formatting.format_value(calls[op.op_id].result)
+            yield f"{describe_op(history, op)} returned {value_text}"
+
+
+def _sample_states(model: Model, ops: Sequence[Operation]) -> list[Any]:
+    """Return some of the states that the operations can reach, whatever their results."""
+    table = StateTable(model, [(op.f, op.value, UNKNOWN) for op in ops])
+    table.expand_all(MAX_SAMPLED_STATES, MAX_SAMPLED_STATES * len(ops))
+    return table.states[:MAX_SAMPLED_STATES]
+
+
+def _uses_result(model: Model, op: Operation, states: Sequence[Any]) -> bool:
+    return any(
+        model.step(state, op.f, op.value, op.result) != model.step(state, op.f, op.value, UNKNOWN)
+        for state in states
+    )

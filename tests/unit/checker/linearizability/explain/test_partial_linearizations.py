@@ -16,7 +16,9 @@ from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, CasRegisterModel, KvAppendModel, MutexModel, RegisterModel, check
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import make_observer_predicate
+from weaklink.checker.models.base import Model
 from weaklink.harness.contracts.checker import PartialLinearization, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.store.history_loader import load
@@ -280,5 +282,15 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
                 late = (t for t in left_out if all(t.ret > step.call for step in order))
                 head = rejected_op.f, rejected_op.value, rejected_op.result
                 left_out = [t for t in late if model.step((t.written_value,), *head)]
+            elif not model.overrides(Model.kind):  # Its observers may not have been recognized.
+                left_out = [op for op in left_out if not fits_without_effect(model, op, order)]
             assert not left_out, (history.ops, partial)
     assert checked > seeds.case_count / 20
+
+
+def fits_without_effect(model: Model, op: Operation, order: list[Operation]) -> bool:
+    """Return whether the operation is legal somewhere in the order, and changes nothing there."""
+    states = [model.initial()]
+    for step in order:
+        states.append(model.step(states[-1], step.f, step.value, step.result))
+    return any(model.step(state, op.f, op.value, op.result) == state for state in states)

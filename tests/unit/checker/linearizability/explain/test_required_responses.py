@@ -28,6 +28,7 @@ from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
+from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.checker.workloads.counter import CounterBoundsChecker
 from weaklink.checker.workloads.queues import UnorderedQueueChecker
 from weaklink.harness.contracts.checker import Anomaly, Verdict
@@ -389,3 +390,32 @@ def test_stale_read_is_proved_without_a_recheck(name: str, monkeypatch: pytest.M
             assert is_non_linearizable(model, keep_responses(history, responses)), history.ops
             proved_count += 1
     assert proved_count >= 5
+
+
+class MailboxModel(Model):
+    """A model whose operations have names that the reports do not know."""
+
+    def initial(self) -> Any:
+        return ()
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        if f == "post":
+            return (*state, value)
+        oldest = state[0] if state else None
+        return state[1:] if result is UNKNOWN or result == oldest else None
+
+
+@pytest.mark.parametrize(("result", "text"), [(None, "nothing"), (2, "2")])
+def test_result_that_looks_like_an_acknowledgment_is_cited_if_the_model_uses_it(
+    result: int | None, text: str
+) -> None:
+    ops = [
+        Op(0, 0, 0, INVOKE, "post", 1),
+        Op(1, 1, 0, OK, "post", 1),
+        Op(2, 2, 1, INVOKE, "collect", result),
+        Op(3, 3, 1, OK, "collect", result),
+    ]
+    explained = explain_history(MailboxModel(), History(ops))
+    assert explained
+    (note,) = (note for note in explained.anomaly.notes if " returned " in note)
+    assert re.fullmatch(f"collect .*process 1 returned {text}", note)
