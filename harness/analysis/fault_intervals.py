@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.imported_faults import describe_imported_value, infer_fault_kind
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.nemesis import (
+    CUSTOM_FAULT,
     KILL_POINT,
     FaultKind,
     FaultReport,
@@ -328,7 +329,7 @@ def _make_fault_interval(
         event.nodes,
     )
     label = f"{interval.name} {event.description}".strip()
-    if interval.kind == "step":  # Its description is a whole phrase.
+    if interval.kind in ("step", CUSTOM_FAULT):  # Its description is a whole phrase.
         label = event.description or label
     short_label = " ".join((interval.name, *event.nodes))
     return replace(

@@ -8,6 +8,7 @@ it carries evidence that the fault took effect.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Generator, Mapping, Sequence
 from random import Random
 from typing import Any, Protocol, get_args
@@ -679,7 +680,11 @@ def get_fault_name(kind: str, f: str, package: str) -> str:
 
     >>> get_fault_name("kill", "kill", "crash-2"), get_fault_name("disk", "slow-disk", "")
     ('crash', 'slow-disk')
+    >>> get_fault_name(CUSTOM_FAULT, "start-fault", "kill_two-3")
+    'kill_two'
     """
+    if kind == CUSTOM_FAULT and package:
+        return re.sub(r"-\d+$", "", package)
     alias = package.partition("-")[0]
     if FAULT_ALIASES.get(alias) == kind:
         return alias
