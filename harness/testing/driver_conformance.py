@@ -689,17 +689,29 @@ def check_kill_cancels_timers() -> ScenarioCoroutine:
 
 def check_pause_defers_input_and_preserves_state() -> ScenarioCoroutine:
     """Check that a paused node keeps its state, and handles messages and timers on resuming."""
-    yield from expect_ok("put", 1, node="n1")
-    yield from expect_ok("alarm", 700 * MS, node="n1")
-    evidence = yield from inject(PauseNode("n1"))
-    assert evidence == {"state": "stopped"}, evidence
+    delay = 700 * MS
+    while True:
+        yield from expect_ok("put", 1, node="n1")
+        started_at = yield from expect_ok("clock", node="n2")
+        yield from expect_ok("alarm", delay, node="n1")
+        evidence = yield from inject(PauseNode("n1"))
+        assert evidence == {"state": "stopped"}, evidence
+        if (yield from expect_ok("clock", node="n2")) - started_at < delay:
+            break
+        # On a slow machine, the alarm may have fired before the pause. Try a later one.
+        yield from inject(ResumeNode("n1"))
+        yield from expect_ok("silence", delay, node="n1")
+        yield from expect_ok("forget", node="n1")
+        delay *= 2
+
+    yield WaitFor(delay)
     yield from expect_ok("tell", ("n1", [1, 2, 3]), node="n2")
     yield from expect_info("echo", node="n1")
     assert "n1" in (yield GetView()).paused
     yield from inject(ResumeNode("n1"))
     assert (yield from expect_ok("count", node="n1")) == 4
     ((_, elapsed),) = yield from poll_until(len, partial(expect_ok, "alarms", node="n1"))
-    assert elapsed >= OP_TIMEOUT, elapsed
+    assert elapsed >= delay + OP_TIMEOUT, elapsed
     received = yield from poll_until(
         lambda received: len(received) == 3, partial(expect_ok, "heard", node="n1")
     )
