@@ -124,7 +124,7 @@ class EvidenceChecker:
                 yield FindingCode.TOO_FEW_OPERATIONS.finding(
                     f"{pluralize(succeeded[name], f'`{name}` operation')} succeeded, but "
                     f"{owner}min_ok_ops` requires {minimum:,}",
-                    remedy="Increase --time-limit. If this is enough, "
+                    remedy="Increase --time-limit. If so few are expected, "
                     f"{self._suggest_minimum(name, succeeded[name])}.",
                     operation=name,
                     threshold="min_ok_ops",

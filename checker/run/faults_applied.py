@@ -334,8 +334,9 @@ def _find_missed_nodes(
 
     >>> _find_missed_nodes("db.all", {"db1"}, ["api1"], {"api1", "db1", "db2"})
     {'db2'}
-    >>> reached, nodes = {"n1", "n2"}, ["n1", "n2", "n3"]
-    >>> [_find_missed_nodes(it, reached, nodes, reached) for it in ("all", "majority", "n1 n3")]
+    >>> reached = {"n1", "n2"}
+    >>> targets = ("all", "majority", "n1 n3")
+    >>> [_find_missed_nodes(target, reached, ["n1", "n2", "n3"], reached) for target in targets]
     [{'n3'}, set(), {'n3'}]
     """
     missed = set()

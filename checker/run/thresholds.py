@@ -49,7 +49,9 @@ def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
     only_faults = set(reached) == {"min_ok_ops_during_faults"}
     increase = "the faults' `duration`" if only_faults else "--time-limit"
     values = ", ".join(f"{key}: {count}" for key, count in reached.items())
-    return f"Increase {increase}. If this is enough, set `thresholds: {{{values}}}` in the plan."
+    return (
+        f"Increase {increase}. If so few are expected, set `thresholds: {{{values}}}` in the plan."
+    )
 
 
 class _Shortfall(NamedTuple):
