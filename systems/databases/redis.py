@@ -450,7 +450,11 @@ def _decode_value(text: str | None) -> Any:
 
 
 async def _open_connection(address: str, port: int, password: str) -> Any:
-    """Open a connection without retries or health checks."""
+    """Open a connection without retries, health checks or a timeout for commands.
+
+    Callers set the time limits. For a `socket_timeout`, redis-py uses `asyncio.wait_for`, which
+    can swallow a cancellation in Python 3.11.
+    """
     from redis.asyncio.connection import Connection
     from redis.asyncio.retry import Retry
     from redis.backoff import NoBackoff
@@ -461,6 +465,7 @@ async def _open_connection(address: str, port: int, password: str) -> Any:
         password=password,
         retry=Retry(NoBackoff(), 0),
         health_check_interval=0,
+        socket_timeout=None,
         decode_responses=True,
         protocol=2,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import sys
 from importlib.util import find_spec, module_from_spec
 from types import SimpleNamespace
@@ -15,7 +16,7 @@ from weaklink.harness.history.op import invoke
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.nats import NatsClient
 from weaklink.systems.databases.rabbitmq import classify_error
-from weaklink.systems.databases.redis import definite_error_code
+from weaklink.systems.databases.redis import RedisSentinelClient, definite_error_code
 
 
 # "program" and "services" cannot be built without options.
@@ -31,6 +32,25 @@ def test_system_can_be_built_without_its_client_library(
     fresh = module_from_spec(spec)
     spec.loader.exec_module(fresh)
     assert getattr(fresh, factory)(nodes=1).nodes == ("n1",)
+
+
+def test_redis_operation_can_be_cancelled_at_any_step() -> None:
+    pytest.importorskip("redis")
+
+    async def cancel_after(steps: int, port: int) -> None:
+        node = NodeAddress("n1", "127.0.0.1", {"client": port})
+        client = RedisSentinelClient("secret", [], {}, node.name, node)
+        task = asyncio.create_task(client.invoke(invoke("read")))
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task], timeout=30)
+        await client.close()
+        assert task.cancelled(), steps
+
+    with socket.create_server(("127.0.0.1", 0)) as silent_server:
+        for steps in range(1, 20):
+            asyncio.run(cancel_after(steps, silent_server.getsockname()[1]))
 
 
 def test_write_rejected_by_redis_replica_is_definite_failure() -> None:
