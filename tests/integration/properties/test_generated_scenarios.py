@@ -31,7 +31,7 @@ from weaklink.harness.base.json_path import parse_body, select_path
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import NEMESIS, Op
 from weaklink.harness.properties import (
     absence,
     counting,
@@ -148,8 +148,15 @@ class InMemoryRun:
         op = Op(index=0, time=0, process=request.number, type=event, f="order", value=value)
         self._poller.operations.add(self._record(op))
 
+    def _record_fault(self) -> None:
+        for value in (None, {"fault": "kill", "state": "installed", "targets": ["n1"]}):
+            self._record(Op(index=0, time=0, process=NEMESIS, type="info", f="kill", value=value))
+
     async def _run_workload(self) -> None:
         loop = asyncio.get_running_loop()
+        # In half of these scenarios, a fault excuses every failed query except the final one.
+        if self.scenario.behavior == "query breaks" and len(self.scenario.requests) % 2 == 0:
+            loop.call_later(order_store.QUERIES_BREAK_AT, self._record_fault)
         for request in self.scenario.requests:
             loop.call_later(request.invoked, self._record_request, request, "invoke")
             loop.call_later(request.completed, self._record_request, request, request.outcome)

@@ -36,6 +36,7 @@ BEHAVIORS = {
     "rejects all": 1,
     "query breaks": 2,  # Queries fail from shortly after the first one.
 }
+QUERIES_BREAK_AT = 0.7  # In seconds.
 ID_TYPES = ("integer", "large integer", "float", "uuid", "hex", "numeric string")
 SHAPES = ("scalars", "rows", "objects", "wrapped", "text")
 # Audits query the store's own list of discrepancies. These are their `expect` values.
@@ -112,7 +113,7 @@ class Scenario:
     def is_query_failing(self, time: float) -> bool:
         if time < 0:
             return not self.has_baseline
-        return self.behavior == "query breaks" and time > 0.7
+        return self.behavior == "query breaks" and time > QUERIES_BREAK_AT
 
     def make_id(self, number: int) -> Any:
         return {
