@@ -38,7 +38,8 @@ def find_scenario_gaps(
         has_checks: Whether written checks examine data, so that no verdict needs the effects.
     """
     stores = model.recording.stores
-    known = {*ignored, *stores.observed, *dict(stores.failed)}
+    unreadable_servers = {name for name, _ in stores.failed if name not in stores.programs}
+    known = {*ignored, *stores.observed, *unreadable_servers}
     known |= {name for name, nodes in services.items() if not known.isdisjoint(nodes)}
 
     gaps = list(_find_unswept_requests(model, run, has_checks=has_checks))
