@@ -149,7 +149,7 @@ def test_packet_filter_partitions_but_cannot_disrupt_requests() -> None:
     with weaklink.start(two_tier_plan(), "driver_options.network_backend=nft") as cluster:
         with cluster.partition("api", "db"):
             assert httpx.get(cluster.url("api") + "/backend/0.2", timeout=60).status_code == 502
-        with pytest.raises(FaultError, match="need TCP relays"):
+        with pytest.raises(FaultError, match="needs TCP relays"):
             cluster.http_fault("db")
 
 

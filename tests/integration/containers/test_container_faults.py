@@ -107,7 +107,7 @@ def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSessio
     result = engine.run_plan("plan.yaml")
     assert result.exit_code == EXIT_OK
     applied = {fault["fault"]: fault["count"] for fault in result.evidence["faults"]}
-    assert applied == {"http": 1, "fill-disk": 1, "packet": 2, "restart": 1}
+    assert applied == {"http": 1, "fill-disk": 1, "slow": 1, "packet": 1, "restart": 1}
     assert (engine.directory / result.directory / "report.html").exists()
     assert "No space left" in (engine.directory / result.directory / "api1/node.log").read_text()
 

@@ -3,8 +3,8 @@
 The arguments are the run directory and the base port, optionally followed by one of:
 
 - `fork`: leave a forked child that holds the controller's files open, like a pool worker.
-- `--hosts HOSTS`: a kind of host, or comma-separated SSH addresses. If `delay` follows, the
-  packet filter also delays a link.
+- `--hosts HOSTS`: a kind of host, or comma-separated SSH addresses. If `delay` follows, a link is
+  delayed instead of cut.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ HAS_DELAY = sys.argv[5:] == ["delay"]
 def pause_node_and_wait() -> Any:
     completion = yield RunOp("put", 1, node="n2")
     assert completion.type == "ok", completion
-    delays = [ShapeLinks("slow", (("n1", "n2"),), delay=SECOND)] if HAS_DELAY else []
-    outcomes = yield InjectActions((*delays, DropLinks("cut", (("n1", "n3"),)), PauseNode("n2")))
+    delay = ShapeLinks("slow", (("n1", "n2"),), delay=SECOND)
+    partition = DropLinks("cut", (("n1", "n3"),))
+    outcomes = yield InjectActions((delay if HAS_DELAY else partition, PauseNode("n2")))
     assert all(outcome.applied for outcome in outcomes), outcomes
     fork_pid = os.fork() if sys.argv[3:] == ["fork"] else -1
     if fork_pid == 0:
