@@ -75,7 +75,8 @@ class ArmedStepFault:
         details = {"targets": node, "trigger": self._nemesis.step_fault.describe()}
         await self._perform("start-step", self._nemesis.plan_start(node), details)
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._is_ending.wait(), self._duration_s)
+            async with asyncio.timeout(self._duration_s):
+                await self._is_ending.wait()
         await self._heal()
 
     async def _heal(self) -> None:

@@ -275,6 +275,7 @@ class EffectWatch:
 async def await_reply(sending: Awaitable[ClientReply], limit: Nanos = REPLY_TIMEOUT) -> ClientReply:
     """Return the result of `send` or `retry`. A request that times out is canceled."""
     try:
-        return await asyncio.wait_for(sending, limit / SECOND)
+        async with asyncio.timeout(limit / SECOND):
+            return await sending
     except TimeoutError:
         return ClientReply()

@@ -247,7 +247,8 @@ class PropertyPoller:
 
     async def _sleep_with_clock_running(self, duration: Nanos) -> None:
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._keep_clock_running(), duration / SECOND)
+            async with asyncio.timeout(duration / SECOND):
+                await self._keep_clock_running()
 
     async def _let_always_settle(self) -> None:
         """Wait for the settling period of the `always` properties that are not yet violated."""

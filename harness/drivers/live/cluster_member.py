@@ -99,7 +99,8 @@ class ClusterMember:
             TimeoutError: If the node does not respond in time.
         """
         if self.crash_error is not None:
-            raise await asyncio.wait_for(asyncio.shield(self.crash_error), timeout_s)
+            async with asyncio.timeout(timeout_s):
+                raise await asyncio.shield(self.crash_error)
         if self.process is None:
             raise await self.make_error(ErrorCode.NODE_CRASHED, "exited unexpectedly")
         response = self._response = asyncio.get_running_loop().create_future()

@@ -220,7 +220,8 @@ async def _try_login(url: str) -> StoreReader | None:
     assert reader is not None
     for _ in range(LOGIN_ATTEMPTS):
         try:
-            await asyncio.wait_for(reader.read(), LOGIN_TIMEOUT_S)
+            async with asyncio.timeout(LOGIN_TIMEOUT_S):
+                await reader.read()
         except StoreAccessError:
             break
         except Exception:  # The server may be starting, and its library can raise anything.

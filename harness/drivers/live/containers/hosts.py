@@ -86,7 +86,8 @@ class ContainerHost(LocalCallMixin):
         log_command(self.name, command)
         try:
             call = self.holder.call_async(helper_main.run_command, command, input, timeout_s)
-            return CommandResult(*await asyncio.wait_for(call, timeout_s))
+            async with asyncio.timeout(timeout_s):
+                return CommandResult(*await call)
         except InfrastructureError as error:
             if error.info.fields.get("errno") != errno.ENOENT:
                 raise

@@ -148,7 +148,8 @@ class ContainerProcess:
         except InfrastructureError as error:
             # If the first process exits with its child, the kernel kills the helper too.
             with contextlib.suppress(TimeoutError):
-                return await asyncio.wait_for(self.exited.wait(), EXIT_TIMEOUT_S)
+                async with asyncio.timeout(EXIT_TIMEOUT_S):
+                    return await self.exited.wait()
             raise error
         if pid == 1:
             await self.set_state(KILLED)
@@ -242,7 +243,8 @@ class HolderProcess:
         """Stop the process if it is running, and return its exit code."""
         self.channel.close()
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self.exited.wait(), EXIT_TIMEOUT_S)
+            async with asyncio.timeout(EXIT_TIMEOUT_S):
+                await self.exited.wait()
         return self._exit_code
 
     async def peak_memory_mb(self) -> float:

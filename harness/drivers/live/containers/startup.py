@@ -97,7 +97,8 @@ class ContainerStartup(StartupSequence):
             await self._ready[other].wait()
         elif self._system.service_of(name) is not self._system.service_of(other):
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._ready[other].wait(), STARTED_GRACE_S)
+                async with asyncio.timeout(STARTED_GRACE_S):
+                    await self._ready[other].wait()
 
     async def _start_node(self, member: ClusterMember) -> None:
         async def attempt() -> None:

@@ -70,7 +70,8 @@ class TrialStartup(ContainerStartup):
         if isinstance(process, ContainerProcess):
             timeout_s = self._system.service_of(member.name).node_settings.startup_timeout_s
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._watch(member.name, process), timeout_s)
+                async with asyncio.timeout(timeout_s):
+                    await self._watch(member.name, process)
             if not process.exited.is_set():
                 if problem := process.find_health_problem():
                     event = f"was not ready within {timeout_s:g} s ({problem})"

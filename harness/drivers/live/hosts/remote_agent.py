@@ -71,9 +71,8 @@ class HostAgent:
                 )
                 break
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(
-                    self.disconnected.wait(), agent_protocol.HEARTBEAT_INTERVAL_S
-                )
+                async with asyncio.timeout(agent_protocol.HEARTBEAT_INTERVAL_S):
+                    await self.disconnected.wait()
         await self.close()
 
     async def close(self) -> None:

@@ -187,7 +187,8 @@ class SshHost:
         )
         agent.channel.connection_made(self._agent_transport)  # type: ignore[arg-type]
         try:
-            hello = await asyncio.wait_for(asyncio.shield(agent.hello), AGENT_START_TIMEOUT_S)
+            async with asyncio.timeout(AGENT_START_TIMEOUT_S):
+                hello = await asyncio.shield(agent.hello)
         except TimeoutError:
             reason = f"the remote agent did not start within {AGENT_START_TIMEOUT_S:.0f} s"
             raise InfrastructureError(
@@ -291,9 +292,8 @@ class SshHost:
         self._closing = True
         if self._agent_transport is not None and not self._agent.lost_reason:
             with suppress(InfrastructureError, TimeoutError):
-                await asyncio.wait_for(
-                    self._agent.request(agent_protocol.CloseAgent), SSH_TIMEOUT_S
-                )
+                async with asyncio.timeout(SSH_TIMEOUT_S):
+                    await self._agent.request(agent_protocol.CloseAgent)
         self._agent.stop_heartbeat()
         if self._agent_transport is not None:
             await asyncio.to_thread(self._agent_transport.close)

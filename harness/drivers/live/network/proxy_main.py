@@ -231,7 +231,8 @@ class ProxyServer:
         )
         # If the node has just exited, the supervisor reports it.
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(target.connect(links), 5)
+            async with asyncio.timeout(5):
+                await target.connect(links)
 
     def _detach(self, node: NodeId) -> None:
         """Close the proxy's connections to a node that is down."""
