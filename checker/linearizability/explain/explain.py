@@ -143,7 +143,8 @@ def explain_key(
     required_ids = explanation.required_ids or responses.find_required(shown_ids)
     anomaly = add_required_responses(history, anomaly, required_ids, original_model)
     cited = set(anomaly.counterexample) - set(anomaly.optional_ops)
-    cited_ids = {op_id for op_id in (*shown_ids, *required_ids) if history.op_index(op_id) in cited}
+    candidate_ids = shown_ids.union(required_ids or ())
+    cited_ids = {op_id for op_id in candidate_ids if history.op_index(op_id) in cited}
     notes = (*describe_hidden_results(history, model, ops, cited_ids), *anomaly.notes)
     headline = generic.format_headline(context)
     finding = make_op_finding(explanation.code, headline, get_call(history, context.culprit.op_id))

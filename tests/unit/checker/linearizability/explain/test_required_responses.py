@@ -419,3 +419,19 @@ def test_result_that_looks_like_an_acknowledgment_is_cited_if_the_model_uses_it(
     assert explained
     (note,) = (note for note in explained.anomaly.notes if " returned " in note)
     assert re.fullmatch(f"collect .*process 1 returned {text}", note)
+
+
+def test_history_that_is_too_long_to_recheck_still_gets_a_counterexample(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(f"{ResponseMinimizer.__module__}.MAX_RECHECK_WORK", 1)
+    ops = [
+        Op(0, 0, 0, INVOKE, "post", 1),
+        Op(1, 1, 0, OK, "post", 1),
+        Op(2, 2, 1, INVOKE, "collect", None),
+        Op(3, 3, 1, OK, "collect", 2),
+    ]
+    explained = explain_history(MailboxModel(), History(ops))
+    assert explained
+    assert explained.anomaly.counterexample == (0, 2)
+    assert "may also depend on the responses" in explained.anomaly.notes[-1]
