@@ -427,11 +427,15 @@ def describe_hidden_results(
     op_ids = as_list(as_op_table(ops).columns[3])
     cited = [ops[row] for row, op_id in enumerate(op_ids) if op_id in calls]
     first_ops = [ops[row] for row in range(min(len(ops), MAX_SAMPLED_OPS))]
-    states = _sample_states(model, [*cited[-MAX_SAMPLED_OPS:], *first_ops])
-    for op in cited:
-        if op.op_id in hidden_ids and _uses_result(model, op, states):
-            value_text = formatting.format_value(calls[op.op_id].result)
-            yield f"{describe_op(history, op)} returned {value_text}"
+    hidden = [op for op in cited if op.op_id in hidden_ids]
+    try:
+        states = _sample_states(model, [*cited[-MAX_SAMPLED_OPS:], *first_ops])
+        needed = [op for op in hidden if _uses_result(model, op, states)]
+    except Exception:  # A user's model may not support unknown results.
+        needed = hidden
+    for op in needed:
+        value_text = formatting.format_value(calls[op.op_id].result)
+        yield f"{describe_op(history, op)} returned {value_text}"
 
 
 def _sample_states(model: Model, ops: Sequence[Operation]) -> list[Any]:
