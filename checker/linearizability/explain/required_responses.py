@@ -431,7 +431,9 @@ def describe_hidden_results(
     try:
         states = _sample_states(model, [*cited[-MAX_SAMPLED_OPS:], *first_ops])
         needed = [op for op in hidden if _uses_result(model, op, states)]
-    except Exception:  # A user's model may not support unknown results.
+    except Exception:  # A custom model need not handle UNKNOWN if all operations completed.
+        if is_bundled(model):
+            raise
         needed = hidden
     for op in needed:
         value_text = formatting.format_value(calls[op.op_id].result)
