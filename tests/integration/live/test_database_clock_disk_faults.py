@@ -105,9 +105,14 @@ def test_wipe_clears_data_on_fault_injecting_disk(tmp_path: Path, run_token: str
         "{fault: kill, targets: n1, wipe: true, silent_wipe: true, at: 2s, duration: 500ms}",
         "{fault: slow-disk, targets: n1, at: 500ms, duration: 1s}",
     )
-    settings = (f"nemesis=[{', '.join(faults)}]", "time_limit=4s", "expect.linearizable=invalid")
+    settings = (
+        "workload={name: set}",  # Registers may be overwritten before a read notices the loss.
+        f"nemesis=[{', '.join(faults)}]",
+        "time_limit=4s",
+        "expect.lost-writes=invalid",
+    )
     result = run_database_plan("redis-synced", tmp_path, *settings)
-    assert result.results["linearizable"].verdict == "invalid"
+    assert result.results["lost-writes"].verdict == "invalid"
     assert result.results["faults-applied"].data["kill"]["files"] > 0
     assert not wait_for_leaked_processes(run_token, 5)
 
