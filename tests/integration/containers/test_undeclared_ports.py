@@ -59,7 +59,8 @@ def test_first_connection_to_a_new_port_is_a_step_and_a_closed_port_refuses(
     command = ("python", "-c", client, "{front}")
     result = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", *command)
     assert result.returncode == EXIT_OK and "POST /late" in result.stdout
-    assert "weaklink-helper" not in result.stderr  # The engine sees the mounted file.
+    if engine.situation != REMOTE_TCP:  # A local engine sees the mounted file, and needs no image.
+        assert "weaklink-helper" not in result.stderr
     assert "`other_ports` is deprecated" in result.stderr
 
 
