@@ -37,6 +37,7 @@ from weaklink.harness.report.evidence import (
     describe_faults,
     describe_gap_counts,
 )
+from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
 from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     explain_outcome,
@@ -57,8 +58,6 @@ from weaklink.harness.store.run_result import (
     capitalize_sentence,
 )
 
-# These checks are listed even if they are valid, because they are the purpose of the run.
-CONSISTENCY_CHECKS = frozenset({"linearizable", "zookeeper", "transactions", "bounded-staleness"})
 # The statement of the ZooKeeper checker already names these models, in other words.
 _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "unknown", "none"})
 MAX_ASSERTIONS_SHOWN = 10
@@ -169,7 +168,10 @@ def format_checks(
 
 def _is_worth_listing(name: str, check: CheckOutcome) -> bool:
     is_valid_as_expected = check.verdict == check.expected == Verdict.VALID
-    return name in CONSISTENCY_CHECKS or "statement" in check.data or not is_valid_as_expected
+    if "statement" in check.data or not is_valid_as_expected:
+        return True
+    is_shown_as_evidence = check.is_property or "evidence" in check.data
+    return name not in AUXILIARY_CHECKS and not is_shown_as_evidence
 
 
 def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:

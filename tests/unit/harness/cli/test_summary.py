@@ -76,8 +76,9 @@ def test_worker_timeout_says_how_to_investigate() -> None:
     assert "[worker-timeout]" in text and "--jobs 1 -v" in text
 
 
-def test_valid_auxiliary_checks_are_omitted() -> None:
-    assert format_checks({"stats": VALID, "lost-writes": VALID}) == []
+@pytest.mark.parametrize("name", ["linearizable", "counter", "config", "a_users_checker"])
+def test_valid_checks_are_listed_unless_they_are_auxiliary(name: str) -> None:
+    assert format_checks({"stats": VALID, name: VALID}) == [f"{name}  valid"]
 
 
 @pytest.mark.parametrize(
