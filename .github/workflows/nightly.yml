@@ -31,19 +31,17 @@ jobs:
         uses: actions/cache/restore@v4
         with:
           path: results
-          key: results-${{ matrix.name }}-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: results-${{ matrix.name }}-
+          key: night-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: night-
       - name: Search for bugs
         timeout-minutes: 120  # If the search hangs, this leaves time for the remaining steps.
         run: .venv/bin/weaklink ${{ matrix.arguments }} --junit-xml results/junit.xml
-      - name: Publish the summary
-        if: always()
-        run: .venv/bin/weaklink github
-      - name: Upload the triage page, index.html, with its plots and reports
+      - name: Upload the results for the report
         if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.name }}-${{ github.run_attempt }}
+          name: search-${{ matrix.name }}
+          overwrite: true  # When the job is run again.
           if-no-files-found: error
           path: |
             results
@@ -51,12 +49,6 @@ jobs:
             !results/latest
             !results/*/latest
             !results/*/*/*/data*
-      - name: Save the results for the next run
-        if: always()
-        uses: actions/cache/save@v4
-        with:
-          path: results
-          key: results-${{ matrix.name }}-${{ github.run_id }}-${{ github.run_attempt }}
   # The live experiments compare timings, so nothing else may run on their machine.
   claims:
     runs-on: ubuntu-latest
@@ -92,3 +84,47 @@ jobs:
       - if: failure()
         uses: actions/upload-artifact@v4
         with: {name: "tests-${{ github.run_attempt }}", path: results/}
+  # The verdict on the night. It names every job, so that one which uploaded nothing is noticed.
+  report:
+    needs: [search, claims, tests]
+    if: always()
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: make .venv/ready
+      - name: Restore previous results
+        uses: actions/cache/restore@v4
+        with:
+          path: results
+          key: night-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: night-
+      - uses: actions/download-artifact@v4
+        with: {pattern: search-*, path: jobs}
+      - name: Merge the results
+        if: always()
+        run: >-
+          .venv/bin/weaklink merge
+          jobs/search-fuzz-craq jobs/search-fuzz-raft jobs/search-fuzz-zookeeper
+          jobs/search-chaos-sim jobs/search-chaos-live
+          --job-result "search=${{ needs.search.result }}"
+          --job-result "claims=${{ needs.claims.result }}"
+          --job-result "tests=${{ needs.tests.result }}"
+      - name: Publish the summary
+        if: always()
+        run: .venv/bin/weaklink github
+      - name: Upload the triage page, index.html, with its plots and reports
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: night-${{ github.run_attempt }}
+          if-no-files-found: error
+          path: results
+      - name: Save the results for the next run
+        if: hashFiles('results/index.html') != '' && always()  # Never hide them with an empty cache.
+        uses: actions/cache/save@v4
+        with:
+          path: results
+          key: night-${{ github.run_id }}-${{ github.run_attempt }}

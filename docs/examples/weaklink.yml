@@ -5,15 +5,18 @@ on:
   workflow_dispatch:  # allows manual runs
 env:
   WEAKLINK: git+https://github.com/OWNER/weaklink  # the repository to install Weaklink from
-  WEAKLINK_ARGS: fuzz plans/store.yaml --max-time 30m  # the command to run, with your plans
+  WEAKLINK_ARGS: fuzz plans/store.yaml --max-time 30m  # the command for each shard, with your plans
 permissions:
-  contents: write  # for --upload-images
-  issues: write    # for --issues
+  contents: read
 concurrency: weaklink  # one run at a time, because each uses the previous results
 jobs:
-  test:
+  search:
     runs-on: ubuntu-latest
     timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2]  # one machine for each, numbered from 1
     steps:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
@@ -33,7 +36,45 @@ jobs:
           restore-keys: weaklink-
       - name: Search for bugs
         timeout-minutes: 100  # if the search hangs, this leaves time to publish its results
-        run: weaklink ${{ env.WEAKLINK_ARGS }}
+        run: weaklink ${{ env.WEAKLINK_ARGS }} --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+      - name: Upload the shard's results
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: shard-${{ matrix.shard }}
+          overwrite: true  # when the job is run again
+          path: |
+            results
+            !results/current
+            !results/latest
+            !results/*/latest
+            !results/*/*/*/data*
+  report:
+    needs: search
+    if: ${{ !cancelled() }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    permissions:
+      contents: write  # for --upload-images
+      issues: write    # for --issues
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.12"}
+      - name: Restore previous results
+        uses: actions/cache/restore@v4
+        with:
+          path: results
+          key: weaklink-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: weaklink-
+      - name: Install Weaklink
+        run: pip install "$WEAKLINK"
+      - uses: actions/download-artifact@v4
+        with: {pattern: shard-*, path: jobs}
+      - name: Merge the results
+        if: ${{ !cancelled() }}
+        run: weaklink merge jobs/shard-* --job-result "search=${{ needs.search.result }}"
       - name: Publish the summary
         if: ${{ !cancelled() }}
         run: weaklink github --upload-images  # add --issues to file an issue for each failure
@@ -49,9 +90,4 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: results-${{ github.run_attempt }}
-          path: |
-            results
-            !results/current
-            !results/latest
-            !results/*/latest
-            !results/*/*/*/data*
+          path: results

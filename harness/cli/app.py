@@ -25,6 +25,7 @@ COMMANDS = (
     searching.mutate,
     inspecting.check,
     inspecting.report,
+    inspecting.merge,
     inspecting.github,
     setting_up.validate,
     setting_up.schema,

@@ -15,7 +15,7 @@ YAML_SUFFIXES = (".yaml", ".yml")
 COMMAND_SECTIONS = {
     "Run": ("run", "demo", "replay", "shell", "maelstrom"),
     "Search": ("sweep", "accept", "fuzz", "chaos", "shrink", "mutate"),
-    "Inspect": ("check", "report", "github", "list"),
+    "Inspect": ("check", "report", "merge", "github", "list"),
     "Set up": ("init", "validate", "schema", "doctor"),
 }
 

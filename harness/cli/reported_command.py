@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import click
 
 from weaklink.harness.cli.help_format import CommandWithExamples
+
+# Shards belong together if they agree on these parameters. The first three hold the plans.
+_SHARED_BY_SHARDS = ("plans", "names", "plan", "driver", "set_", "time_limit", "test_count")
 
 
 class ReportedCommand(CommandWithExamples):
@@ -27,10 +30,30 @@ class ReportedCommand(CommandWithExamples):
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command, which counts as unfinished until it returns."""
-        with self._track(ctx.params):
+        with self._track(ctx.params), self._track_shard(ctx.params):
             return super().invoke(ctx)
 
     def _track(self, params: Mapping[str, Any]) -> AbstractContextManager[None]:
         from weaklink.harness.runner.publishing.reports import track_command
 
         return track_command(str(self.name), params["results_dir"], params["junit_xml"])
+
+    def _track_shard(self, params: Mapping[str, Any]) -> AbstractContextManager[None]:
+        if not params["shard"] or params.get("list_only"):
+            return nullcontext()
+
+        from hashlib import sha256
+
+        from weaklink.harness.history.formatting import join_truncated
+        from weaklink.harness.runner.executors.execution import parse_shard
+        from weaklink.harness.runner.publishing.reports import track_shard
+        from weaklink.harness.store.job_status import ShardedCommand
+
+        number, count = parse_shard(params["shard"])
+        plans = params.get("plans") or params.get("names") or [params["plan"]]
+        label = f"{self.name} {join_truncated(plans)}"
+        if params["driver"]:
+            label += f" --driver {params['driver']}"
+        arguments = ascii([params.get(name) for name in _SHARED_BY_SHARDS])
+        command = ShardedCommand(label, sha256(arguments.encode()).hexdigest(), count)
+        return track_shard(params["results_dir"], command, number)

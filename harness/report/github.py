@@ -19,18 +19,16 @@ from weaklink.harness.report import failure_report
 from weaklink.harness.report.evidence import describe_gap_counts
 from weaklink.harness.report.html.index_page import format_triage_title
 from weaklink.harness.report.markdown import escape_markdown, format_code_block
+from weaklink.harness.store.acceptance_history import AcceptanceStatus
 from weaklink.harness.store.job_status import JobStatus
 from weaklink.harness.store.triage import (
     ACCEPTED,
-    NEW,
-    ONGOING,
-    REGRESSED,
+    ACTIVE_STATES,
     FailureGroup,
     TriageReport,
     format_day_and_time,
 )
 
-ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not accepted.
 # GitHub does not show a summary larger than 1 MB.
 MAX_DETAILED_GROUPS = 10
 MAX_LISTED_GROUPS = 30
@@ -83,6 +81,11 @@ def format_job_summary(
     for name, gaps in triage.search_gaps.items():
         text = "\n".join(line for gap in gaps for line in gap.format_lines())
         parts += [f"### Gaps of {escape_markdown(name)}", format_code_block(text)]
+
+    if triage.obsolete_acceptances:
+        parts.append("### Obsolete acceptances")
+    for entry in triage.obsolete_acceptances[:MAX_LISTED_GROUPS]:
+        parts += [escape_markdown(entry.advice), format_code_block(entry.signature)]
 
     detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
     for group in detailed:
@@ -163,6 +166,12 @@ def format_annotation(group: FailureGroup) -> str:
     return f"::{level} title={title}::" + _percent_encode(
         f"{group.explanation}\n{group.reproduce}", "%\r\n"
     )
+
+
+def format_obsolete_annotation(entry: AcceptanceStatus) -> str:
+    """Format the workflow command that warns of an obsolete acceptance, even in a green job."""
+    message = _percent_encode(f"{entry.advice}\n{entry.signature}", "%\r\n")
+    return f"::warning title=Obsolete acceptance::{message}"
 
 
 def _percent_encode(text: str, special_chars: str) -> str:

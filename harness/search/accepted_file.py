@@ -11,7 +11,11 @@ from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
-from weaklink.harness.runner.plans.plan_loader import BUNDLED_PLANS_DIR, USER_PLANS_DIR
+from weaklink.harness.runner.plans.plan_loader import (
+    BUNDLED_PLANS_DIR,
+    USER_PLANS_DIR,
+    relative_to_cwd,
+)
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.run_directory import write_atomic
 
@@ -27,6 +31,11 @@ def get_accepted_path(plan_file: Path) -> Path:
     if plan_file.resolve().is_relative_to(BUNDLED_PLANS_DIR):
         plan_file = USER_PLANS_DIR / plan_file.resolve().relative_to(BUNDLED_PLANS_DIR)
     return plan_file.with_name(plan_file.stem + ACCEPTED_SUFFIX)
+
+
+def get_accepted_key(plan_file: Path) -> str:
+    """Return the name under which saved statistics refer to a plan's file of accepted failures."""
+    return str(relative_to_cwd(get_accepted_path(plan_file)))
 
 
 def load_accepted(path: Path) -> AcceptedFindings:

@@ -27,18 +27,21 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.checking.accepted_failures import list_new_signatures
+from weaklink.harness.runner.checking.accepted_failures import (
+    list_all_signatures,
+    list_new_signatures,
+)
 from weaklink.harness.runner.executors.execution import (
     ExecutorConfig,
     as_run_result,
     run_catching_errors,
 )
 from weaklink.harness.runner.executors.subprocess_run import run_timeout
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, relative_to_cwd
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.publishing.reports import write_reports
 from weaklink.harness.runner.reproduction.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
+from weaklink.harness.search.accepted_file import get_accepted_key, get_accepted_path, load_accepted
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
     RandomizedSettings,
@@ -62,7 +65,9 @@ from weaklink.harness.search.events import (
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
 from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.store import campaign_stats, failure_db
-from weaklink.harness.store.job_status import stamp_workflow_run
+from weaklink.harness.store.acceptance_history import find_obsolete_reasons
+from weaklink.harness.store.campaign_stats import PlanFileTally, is_simulated
+from weaklink.harness.store.job_status import get_workflow_run_id, stamp_workflow_run
 from weaklink.harness.store.run_directory import (
     delete_run_directory,
     format_directory_name,
@@ -172,7 +177,8 @@ class Campaign(Generic[R]):
     """
 
     def __init__(self, source: CaseSource[R], options: CampaignOptions) -> None:
-        campaign_stats.list_current_tallies(options.overrides.results_dir)  # Checks their format.
+        tallies = campaign_stats.load_tallies(options.overrides.results_dir)
+        self._earlier_sessions = campaign_stats.group_into_sessions(tallies.values(), [])
         self._source = source
         self._options = options
         self._results_dir = options.overrides.results_dir
@@ -186,12 +192,13 @@ class Campaign(Generic[R]):
         self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
         self._accepted_runs: dict[str, list[RunResult]] = {}  # Keyed by signature.
-        self._accepted_by_file: dict[Path, Mapping[str, str]] = {}
+        self._entries_by_file: dict[Path, PlanFileTally] = {}  # These tallies count no runs.
         self._failed_plan_files: set[Path] = set()
         for plan in source.plans:  # Report an invalid file before the first run.
             self._load_accepted_failures(plan.path)
 
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
+        self._stats.workflow_run_id = get_workflow_run_id()
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
         self._shrink_queue: list[RunResult] = []
@@ -344,7 +351,9 @@ class Campaign(Generic[R]):
                 if count < len(examples):
                     log_warning(f"only {count} of {len(examples)} saved plans were retried in time")
                 return
-            if example.signature not in self._list_known_signatures(example.base_file):
+            if example.signature not in self._list_known_signatures(
+                example.plan, example.base_file
+            ):
                 plan = replace(example.plan, seed=example.plan.seed + seed_offset)
                 run = PlannedRun(plan, example.is_minimal, base_file=example.base_file)
                 task = self._make_run_task(run, overrides)
@@ -386,21 +395,35 @@ class Campaign(Generic[R]):
         """Return the reason for each signature that is accepted for a plan file."""
         if base_file is None:
             return {}
-        if base_file not in self._accepted_by_file:
-            accepted = load_accepted(get_accepted_path(base_file))
-            self._accepted_by_file[base_file] = accepted.campaign_reasons
-        return self._accepted_by_file[base_file]
+        entries = self._load_entries(base_file)
+        return dict(entries.reasons.items() - entries.obsolete.items())
 
-    def _list_known_signatures(self, base_file: Path | None) -> set[str]:
-        """Return the failures that need no further example from a plan file."""
+    def _load_entries(self, base_file: Path) -> PlanFileTally:
+        """Return the entries of a plan's file of accepted failures, and which are obsolete."""
+        if base_file not in self._entries_by_file:
+            reasons = load_accepted(get_accepted_path(base_file)).campaign_reasons
+            entries = PlanFileTally(reasons)
+            if reasons:
+                earlier = find_obsolete_reasons(self._earlier_sessions, get_accepted_key(base_file))
+                entries.obsolete = dict(reasons.items() & earlier.items())
+            self._entries_by_file[base_file] = entries
+        return self._entries_by_file[base_file]
+
+    def _list_known_signatures(self, plan: Plan, base_file: Path | None) -> set[str]:
+        """Return the failures that need no further example from a plan."""
         accepted = self._load_accepted_failures(base_file)
-        return self._failures.keys() | (self._accepted_runs.keys() & accepted.keys())
+        known = self._failures.keys() | (self._accepted_runs.keys() & accepted.keys())
+        if plan.driver == DriverMode.SIM:  # A deterministic example replaces a live one.
+            known -= {
+                name for name, stats in self._stats.failures.items() if not stats.is_simulated
+            }
+        return known
 
     def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
         """Create the task for a run, and record it as in progress."""
         command = run.command or format_repro_command(run.plan, overrides)
         known = frozenset(
-            () if run.saves_known_failure else self._list_known_signatures(run.base_file)
+            () if run.saves_known_failure else self._list_known_signatures(run.plan, run.base_file)
         )
         task = RunTask(
             run.plan,
@@ -460,6 +483,7 @@ class Campaign(Generic[R]):
         run_dir = self._register_run_dir(outcome.directory)
         self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
         self._record_unaccepted(task, outcome)
+        self._record_for_plan_file(task, outcome)
 
         if outcome.accepted_reason:
             self._accepted_runs.setdefault(outcome.signature, []).append(outcome)
@@ -483,10 +507,25 @@ class Campaign(Generic[R]):
         if task.base_file is None:
             return
         signatures = list_new_signatures(task.plan, outcome.results)
-        accepted_file = str(relative_to_cwd(get_accepted_path(task.base_file)))
+        accepted_file = get_accepted_key(task.base_file)
         self._stats.unaccepted.setdefault(accepted_file, set()).update(signatures)
         if signatures:
             self._failed_plan_files.add(task.base_file)
+
+    def _record_for_plan_file(self, task: RunTask, outcome: RunResult) -> None:
+        """Save the evidence on whether the accepted failures of a run's plan still occur."""
+        if task.base_file is None:
+            return
+        counts = {}
+        if not task.retried_signature and self._options.max_time:  # A repetition is no new sample.
+            counts[campaign_stats.describe_configuration(outcome)] = 1
+        run = replace(
+            self._load_entries(task.base_file),
+            passed=counts if outcome.exit_code == EXIT_OK else {},
+            failed=dict.fromkeys(list_all_signatures(task.plan, outcome.results), counts),
+        )
+        accepted_file = get_accepted_key(task.base_file)
+        self._stats.plan_files.setdefault(accepted_file, PlanFileTally()).add(run)
 
     def _report_progress(self) -> Iterator[CampaignProgress]:
         if time.monotonic() - self._last_progress > PROGRESS_INTERVAL_S:
@@ -499,9 +538,10 @@ class Campaign(Generic[R]):
         """Save a shrunk plan as the way to reproduce the failure with this signature."""
         self._failures[signature].shrink_result = shrink_result
         run_dir = self._register_run_dir(shrink_result.outcome.directory)
-        if shrink_result.reproductions:
-            failure_stats = self._stats.failures[signature]
-            run = shrink_result.outcome
+        failure_stats = self._stats.failures[signature]
+        run = shrink_result.outcome
+        has_better_example = failure_stats.is_simulated and not is_simulated(run)
+        if shrink_result.reproductions and not has_better_example:
             failure_stats.summary = run.summary
             failure_stats.reproduce = run.reproduce
             failure_stats.directory = run_dir

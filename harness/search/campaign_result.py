@@ -83,6 +83,9 @@ class CampaignResult(Struct, frozen=True):
         for runs in self.accepted.values():
             lines.append(f"accepted in {pluralize(len(runs), 'run')}: {runs[0].summary}")
             lines.append(f"  Reason: {runs[0].accepted_reason}")
+        if self.triage:
+            for entry in self.triage.obsolete_acceptances:
+                lines += [f"obsolete acceptance: {entry.signature}", f"  {entry.advice}"]
         for reason in self.unknown_reasons:
             lines += [f"unknown verdict: {reason.message}", *_indent(reason.remedy)]
         lines += [line for gap in self.gaps for line in gap.format_lines()]

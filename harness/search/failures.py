@@ -23,9 +23,7 @@ from weaklink.harness.search.shrink import ShrinkResult
 from weaklink.harness.store import failure_db
 from weaklink.harness.store.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import FailureExample, FailureRecord
-
-MAX_EXAMPLES = 5  # Per failure.
+from weaklink.harness.store.triage import MAX_EXAMPLES, FailureExample, FailureRecord
 
 
 class FailedRuns(Struct):

@@ -110,6 +110,34 @@ class FailureStats(Struct, omit_defaults=True):
     directory: str = ""
     remedy: str = ""
     accepted_reason: str = ""
+    is_simulated: bool = False
+
+
+class PlanFileTally(Struct, omit_defaults=True):
+    """The runs that were derived from one plan file, and the failures that it accepts.
+
+    Retries of saved examples are not counted, but one that fails creates the key in `failed`.
+
+    Attributes:
+        reasons: The reason of each entry in the file of accepted failures, by signature.
+        obsolete: Those of `reasons` that were obsolete before these runs. They thus stay obsolete
+            when the earlier tallies are deleted.
+        passed: The number of passing runs of each configuration.
+        failed: The number of runs with each finding, by its signature and their configuration.
+    """
+
+    reasons: dict[str, str] = {}
+    obsolete: dict[str, str] = {}
+    passed: dict[str, RunCount] = {}
+    failed: dict[str, dict[str, RunCount]] = {}
+
+    def add(self, later: PlanFileTally) -> None:
+        """Add the runs of a later tally, whose entries replace the earlier ones."""
+        self.reasons = later.reasons
+        self.obsolete = later.obsolete
+        self.passed = _add_counts(self.passed, later.passed)
+        for signature, counts in later.failed.items():
+            self.failed[signature] = _add_counts(self.failed.get(signature, {}), counts)
 
 
 class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
@@ -128,6 +156,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         unaccepted: The signatures that `weaklink accept` can add to each file of accepted failures.
             Every plan that ran has an entry.
         plan_exit_codes: The number of runs with each exit code, by the name of the plan.
+        plan_files: What decides whether an acceptance is obsolete, by the keys of `unaccepted`.
+        workflow_run_id: The run of a GitHub Actions workflow that a campaign was part of, or "".
     """
 
     started: AwareDatetime
@@ -143,6 +173,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     search_gaps: dict[str, list[Gap]] = {}
     unaccepted: dict[str, set[str]] = {}
     plan_exit_codes: dict[str, dict[int, RunCount]] = {}
+    plan_files: dict[str, PlanFileTally] = {}
+    workflow_run_id: str = ""
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -179,6 +211,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
                 directory=directory,
                 remedy=run.remedy,
                 accepted_reason=run.accepted_reason,
+                is_simulated=is_simulated(run),
             )
             self._add_failure_stats(signature, stats)
 
@@ -204,6 +237,11 @@ def describe_configuration(run: RunResult | SavedRunSummary) -> str:
     """
     mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
     return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
+
+
+def is_simulated(run: RunResult | SavedRunSummary) -> bool:
+    """Return whether a run was simulated, so that its command always reproduces it."""
+    return run.driver in (DriverKind.SIM, DriverKind.PROCESS_SIM)
 
 
 def is_replay_command(command: str) -> bool:
@@ -323,7 +361,13 @@ def _is_in_earlier_session(
     `is_repeat` means that `session` already has a rerun of the same campaign. A rerun also starts a
     new session, because the user wants to see what has changed. That rule does not apply to
     campaigns that overlap, or to long campaigns that a script runs in a loop.
+
+    Campaigns in GitHub Actions need none of these rules: each workflow run is one session.
     """
+    if tally.workflow_run_id:
+        for later in session:
+            if later.workflow_run_id:
+                return later.workflow_run_id != tally.workflow_run_id
     gap = session[-1].started - tally.ended
     if gap < timedelta(0):
         return False
@@ -361,19 +405,31 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
         for name, runs in tally.gaps.items():
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
-        session.search_gaps |= tally.search_gaps
-        for file, signatures in tally.unaccepted.items():
-            session.unaccepted.setdefault(file, set()).update(signatures)
-        session.campaigns += tally.campaigns
+        _add_campaign_fields(session, tally)
         for name, stats in tally.failures.items():
             session.failures[name] = (
                 _merge_failure_stats(stats, session.failures[name])
                 if name in session.failures
                 else stats
             )
-        for name, codes in tally.retried.items():
-            session.retried.setdefault(name, []).extend(codes)
     return session
+
+
+def _add_campaign_fields(session: RunTally, tally: RunTally) -> None:
+    session.campaigns += tally.campaigns
+    for name, gaps in tally.search_gaps.items():  # Two jobs may search the same plans.
+        known_gaps = session.search_gaps.setdefault(name, [])
+        known_gaps += [gap for gap in gaps if gap not in known_gaps]
+    for file, signatures in tally.unaccepted.items():
+        session.unaccepted.setdefault(file, set()).update(signatures)
+    for file, plan_file in tally.plan_files.items():
+        session.plan_files.setdefault(file, PlanFileTally()).add(plan_file)
+    for name, codes in tally.retried.items():
+        session.retried.setdefault(name, []).extend(codes)
+
+
+def _add_counts(first: dict[str, int], second: dict[str, int]) -> dict[str, int]:
+    return dict(Counter(first) + Counter(second))
 
 
 def _iter_plan_counts(tally: RunTally) -> Iterator[tuple[str, int, int]]:
@@ -394,8 +450,8 @@ def _iter_plan_counts(tally: RunTally) -> Iterator[tuple[str, int, int]]:
 def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:
     """Add up two sets of statistics for the same failure, keeping the better example run.
 
-    A run that is not accepted is best, then one whose directory still exists, and then a run of a
-    shrunk plan. In a tie, the example of `preferred` is kept.
+    A run that is not accepted is best, then one whose directory still exists, then a simulated one,
+    and then a run of a shrunk plan. In a tie, the example of `preferred` is kept.
     """
     best = max(
         preferred,
@@ -403,13 +459,14 @@ def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> Failur
         key=lambda stats: (
             not stats.accepted_reason,
             bool(stats.directory),
+            stats.is_simulated,
             is_replay_command(stats.reproduce),
         ),
     )
     return replace(
         best,
         runs=preferred.runs + other.runs,
-        configurations=dict(Counter(preferred.configurations) + Counter(other.configurations)),
+        configurations=_add_counts(preferred.configurations, other.configurations),
         first=min(preferred.first, other.first),
         last=max(preferred.last, other.last),
         accepted_reason=preferred.accepted_reason if other.accepted_reason else "",

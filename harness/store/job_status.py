@@ -2,36 +2,89 @@
 
 Nothing can be written when a command is killed or skipped. A command therefore creates a marker
 first and deletes it when it finishes, and saved results are stamped with their workflow run.
-Write errors are ignored here, because saving the runs reports them.
+A shard leaves a record when it finishes, and a merge records the jobs that it expected.
+Write errors of a command that runs tests are ignored here, because saving the runs reports them.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
+from itertools import islice
 from pathlib import Path
+from typing import Annotated, TypeVar
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.json import encode
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.file_names import UNFINISHED_SUFFIX
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.store.campaign_stats import (
     TALLIES_DIRECTORY,
     AwareDatetime,
     list_current_tallies,
 )
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic
+from weaklink.harness.store.triage import SessionSummary
+
+T = TypeVar("T")
 
 _STAMP_FILE = "weaklink-workflow-run"
+_MERGE_FILE = "weaklink-merged-jobs"
+_SHARD_SUFFIX = ".shard"
+_MAX_NAMED_SHARDS = 20
 
 
 class _CommandMarker(Struct, frozen=True):
     command: str
     started: AwareDatetime
+    workflow_run: str
+
+
+class ShardedCommand(Struct, frozen=True, order=True):
+    """What all shards of one command have in common.
+
+    Attributes:
+        label: The command for people, such as "chaos store.yaml".
+        digest: A hash of the arguments that select its runs, which may contain secrets.
+        shard_count: The N of `--shard K/N`.
+    """
+
+    label: str
+    digest: str
+    shard_count: Annotated[int, Meta(ge=1)]
+
+
+class _ShardRecord(Struct, frozen=True):
+    command: ShardedCommand
+    number: int
+    started: AwareDatetime
+    workflow_run_id: str
+
+
+class MergedJob(Struct, frozen=True):
+    """A job that a merge expected.
+
+    Attributes:
+        runs: The number of its runs in the latest session.
+        problem: Why it is incomplete, as the end of a sentence that starts with its name, or "".
+        has_failed: Whether the CI system says that it failed.
+    """
+
+    name: str
+    runs: int = 0
+    problem: str = ""
+    has_failed: bool = False
+
+
+class _MergeRecord(Struct, frozen=True):
+    jobs: tuple[MergedJob, ...]
+    time: AwareDatetime
     workflow_run: str
 
 
@@ -41,20 +94,34 @@ class JobStatus(Struct, frozen=True):
     Attributes:
         has_results: Whether the latest session has runs of this job.
         unfinished: The names of its commands that have not ended with a verdict.
+        missing_shards: A sentence for each command of which only some shards have finished.
+        merged_jobs: The jobs from which the latest session was merged.
     """
 
     has_results: bool
-    unfinished: tuple[str, ...]
+    unfinished: tuple[str, ...] = ()
+    missing_shards: tuple[str, ...] = ()
+    merged_jobs: tuple[MergedJob, ...] = ()
+
+    @property
+    def failed_jobs(self) -> list[str]:
+        """The names of the merged jobs that failed according to the CI system."""
+        return [job.name for job in self.merged_jobs if job.has_failed]
 
     @property
     def is_complete(self) -> bool:
         """Whether the latest session may be presented as the job's result."""
-        return self.has_results and not self.unfinished
+        if self.unfinished or self.missing_shards:
+            return False
+        return self.has_results and not any(job.problem for job in self.merged_jobs)
 
     @property
     def notes(self) -> list[str]:
-        """Sentences that explain why the job is not complete."""
+        """Sentences that explain what is missing, and which jobs failed."""
         notes = [describe_unfinished_command(command) for command in self.unfinished]
+        notes += [f"The job {job.name} {job.problem}." for job in self.merged_jobs if job.problem]
+        notes += self.missing_shards
+        notes += [f"The job {name} failed. See its output." for name in self.failed_jobs]
         if not self.has_results:
             notes.append("This job completed no run. Any saved results are from earlier jobs.")
         return notes
@@ -65,19 +132,140 @@ def describe_unfinished_command(command: str) -> str:
     return f"The {command} command had an error, was stopped, or is still running. See its output."
 
 
-def load_job_status(results_dir: Path, last_run_end: datetime | None) -> JobStatus:
-    """Return the status of the current job. `last_run_end` is None if no run is saved."""
+def load_job_status(results_dir: Path, sessions: Sequence[SessionSummary]) -> JobStatus:
+    """Return the status of the current job, given the directory's sessions, oldest first."""
+    own = _load_command_status(results_dir, sessions, _get_workflow_run())
+    parts = load_session_status(results_dir, sessions)
+    has_results = parts.has_results if parts.merged_jobs else own.has_results
+    return JobStatus(has_results, own.unfinished, parts.missing_shards, parts.merged_jobs)
+
+
+def load_session_status(results_dir: Path, sessions: Sequence[SessionSummary]) -> JobStatus:
+    """Return which shards and jobs the latest session lacks. A command may still be running."""
+    jobs = _load_merged_jobs(results_dir, sessions)
+    has_results = not jobs or (bool(sessions) and any(job.runs for job in jobs))
+    missing_shards = tuple(_describe_missing_shards(results_dir, sessions))
+    return JobStatus(has_results, missing_shards=missing_shards, merged_jobs=jobs)
+
+
+def _load_command_status(
+    results_dir: Path, sessions: Sequence[SessionSummary], workflow_run: str
+) -> JobStatus:
     markers = list(_load_markers(results_dir).values())
-    workflow_run = _get_workflow_run()
     if workflow_run:
         markers = [marker for marker in markers if marker.workflow_run == workflow_run]
-    if last_run_end is None:
+    if not sessions:
         has_results = False
     elif workflow_run:
         has_results = _load_stamp(results_dir) == workflow_run
     else:
+        last_run_end = sessions[-1].end_time
         has_results = not markers or any(marker.started <= last_run_end for marker in markers)
     return JobStatus(has_results, tuple(sorted({marker.command for marker in markers})))
+
+
+def assess_job(
+    job_dir: Path, sessions: Sequence[SessionSummary], merged_sessions: Sequence[SessionSummary]
+) -> MergedJob:
+    """Determine whether a job with these `sessions` did its part of the latest merged session."""
+    status = _load_command_status(job_dir, sessions, _find_job_attempt(job_dir))
+
+    runs = 0
+    if status.has_results and merged_sessions:
+        start = merged_sessions[-1].start_time
+        runs = sum(session.runs for session in sessions if session.end_time >= start)
+    if status.unfinished:
+        problem = f"did not finish its {join_with_conjunction(status.unfinished, 'and')} command"
+    elif not sessions:
+        problem = "left no results"
+    elif not runs:
+        problem = "has only the results of earlier sessions"
+    else:
+        problem = ""
+    return MergedJob(str(job_dir), runs, problem)
+
+
+def _find_job_attempt(job_dir: Path) -> str:
+    """Return the attempt of this workflow run in which a job last ran. Not all are repeated."""
+    attempts = [marker.workflow_run for marker in _load_markers(job_dir).values()]
+    for attempt in (*attempts, _load_stamp(job_dir)):
+        if attempt.startswith(f"{get_workflow_run_id()}-"):
+            return attempt
+    return _get_workflow_run()
+
+
+def save_merged_jobs(
+    results_dir: Path, jobs: Sequence[MergedJob], sessions: Sequence[SessionSummary]
+) -> None:
+    """Record the jobs that the latest of `sessions` should consist of.
+
+    Raises:
+        OSError: If the record cannot be written.
+        UserError: If a link leads out of `results_dir`.
+    """
+    # The clock of a job may be ahead of this one.
+    time = sessions[-1].end_time if sessions else datetime.now().astimezone()
+    record = _MergeRecord(tuple(jobs), time, _get_workflow_run())
+    _write(results_dir, results_dir / TALLIES_DIRECTORY / _MERGE_FILE, record)
+
+
+def _load_merged_jobs(
+    results_dir: Path, sessions: Sequence[SessionSummary]
+) -> tuple[MergedJob, ...]:
+    try:
+        record = safe_read_json(results_dir / TALLIES_DIRECTORY / _MERGE_FILE, _MergeRecord)
+    except UserError:
+        return ()
+    if workflow_run := _get_workflow_run():
+        is_current = record.workflow_run == workflow_run
+    else:
+        is_current = not sessions or sessions[-1].start_time <= record.time
+    return record.jobs if is_current else ()
+
+
+@contextmanager
+def record_shard(results_dir: Path, command: ShardedCommand, number: int) -> Iterator[None]:
+    """Record that a shard has finished, if the block ends normally."""
+    record = _ShardRecord(command, number, datetime.now().astimezone(), get_workflow_run_id())
+    yield
+    _save(results_dir, _get_shard_path(results_dir, record), record)
+
+
+def copy_shard_records(job_dirs: Sequence[Path], results_dir: Path) -> None:
+    """Save the newest record of each shard in `results_dir`."""
+    records: list[_ShardRecord] = []
+    for directory in (results_dir, *job_dirs):
+        records += _load_files(directory, _SHARD_SUFFIX, _ShardRecord).values()
+    for record in sorted(records, key=lambda record: record.started):
+        _write(results_dir, _get_shard_path(results_dir, record), record)
+
+
+def _get_shard_path(results_dir: Path, record: _ShardRecord) -> Path:
+    name = hashlib.sha256(encode((record.command, record.number))).hexdigest()[:12]
+    return results_dir / TALLIES_DIRECTORY / f"{name}{_SHARD_SUFFIX}"
+
+
+def _describe_missing_shards(
+    results_dir: Path, sessions: Sequence[SessionSummary]
+) -> Iterator[str]:
+    records = list(_load_files(results_dir, _SHARD_SUFFIX, _ShardRecord).values())
+    if run_id := get_workflow_run_id():
+        records = [record for record in records if record.workflow_run_id == run_id]
+    elif len(sessions) > 1:
+        records = [record for record in records if record.started > sessions[-2].end_time]
+
+    for command in sorted({record.command for record in records}):
+        count = command.shard_count
+        finished = {record.number for record in records if record.command == command}
+        missing = (str(number) for number in range(1, count + 1) if number not in finished)
+        names = list(islice(missing, _MAX_NAMED_SHARDS))
+        if next(missing, None):
+            names.append("others")
+        subject = f"`{command.label}`, which has {count} shards."
+        if len(names) == 1:
+            yield f"Shard {names[0]} is missing from {subject}"
+        elif names:
+            yield f"Shards {join_with_conjunction(names, 'and')} are missing from {subject}"
 
 
 def stamp_workflow_run(results_dir: Path) -> None:
@@ -120,8 +308,13 @@ def _has_newer_format(results_dir: Path) -> bool:
     return False
 
 
+def get_workflow_run_id() -> str:
+    """Return the ID that all jobs and attempts of this workflow run share, or "" if none."""
+    return os.environ.get("GITHUB_RUN_ID", "")
+
+
 def _get_workflow_run() -> str:
-    if run_id := os.environ.get("GITHUB_RUN_ID"):
+    if run_id := get_workflow_run_id():
         return f"{run_id}-{os.environ.get('GITHUB_RUN_ATTEMPT', '1')}"
     return ""
 
@@ -134,20 +327,28 @@ def _load_stamp(results_dir: Path) -> str:
 
 
 def _load_markers(results_dir: Path) -> dict[Path, _CommandMarker]:
-    markers = {}
+    return _load_files(results_dir, UNFINISHED_SUFFIX, _CommandMarker)
+
+
+def _load_files(results_dir: Path, suffix: str, record_type: type[T]) -> dict[Path, T]:
+    records = {}
     with suppress(OSError):
-        for path in (results_dir / TALLIES_DIRECTORY).glob(f"*{UNFINISHED_SUFFIX}"):
+        for path in (results_dir / TALLIES_DIRECTORY).glob(f"*{suffix}"):
             with suppress(UserError):
                 ensure_inside(results_dir, path)
-                markers[path] = safe_read_json(path, _CommandMarker)
-    return markers
+                records[path] = safe_read_json(path, record_type)
+    return records
 
 
 def _save(results_dir: Path, path: Path, content: object) -> None:
     with suppress(OSError, UserError):
-        ensure_inside(results_dir, path)
-        path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomic(path, encode(content))
+        _write(results_dir, path, content)
+
+
+def _write(results_dir: Path, path: Path, content: object) -> None:
+    ensure_inside(results_dir, path)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_atomic(path, encode(content))
 
 
 def _delete(marker: Path, directories: list[Path]) -> None:

@@ -19,6 +19,7 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import find_uncovered_assertions
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.store import campaign_stats
+from weaklink.harness.store.acceptance_history import AcceptanceStatus, track_acceptances
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
@@ -27,6 +28,7 @@ from weaklink.harness.store.run_directory import (
 )
 
 FAILURES_FILE = "failures.json"
+MAX_EXAMPLES = 5  # Per failure.
 
 # The first three states are those of a failure that was seen in the latest session.
 NEW = "new"
@@ -37,6 +39,7 @@ NOT_RUN = "not run"
 RESOLVED = "resolved"
 ACCEPTED = "accepted"  # Seen in the latest session, by a search that accepts it.
 TRIAGE_STATES = (NEW, REGRESSED, ONGOING, ACCEPTED, NOT_SEEN, NOT_RUN, RESOLVED)
+ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not accepted.
 
 # A failure is resolved once it would have been expected this many times without occurring.
 MIN_EXPECTED_OCCURRENCES = 3
@@ -153,6 +156,7 @@ class TriageReport(Struct, frozen=True):
         uncovered_assertions: The nodes' assertions that were never reached, or never true, in the
             latest session.
         search_gaps: The gaps of each search in the latest session, by its name.
+        obsolete_acceptances: The obsolete entries of the plans that ran in the latest session.
     """
 
     groups: tuple[FailureGroup, ...]
@@ -160,6 +164,12 @@ class TriageReport(Struct, frozen=True):
     runs: tuple[SavedRunSummary, ...]
     uncovered_assertions: dict[str, list[str]] = {}
     search_gaps: dict[str, list[Gap]] = {}
+    obsolete_acceptances: tuple[AcceptanceStatus, ...] = ()
+
+    @property
+    def unaccepted_gaps(self) -> list[Gap]:
+        """The gaps that keep the searches of the latest session from passing."""
+        return [gap for gaps in self.search_gaps.values() for gap in gaps if not gap.is_accepted]
 
 
 def load_triage(
@@ -177,6 +187,9 @@ def load_triage(
     if unsaved:
         campaigns.append(unsaved)
     tallies = campaign_stats.group_into_sessions(campaigns, runs)
+    if not tallies:
+        return TriageReport((), (), tuple(runs))
+    acceptances = track_acceptances(tallies)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
         records = safe_read_json(results_dir / FAILURES_FILE, dict[str, FailureRecord])
@@ -185,7 +198,12 @@ def load_triage(
     signatures = {signature for session in tallies for signature in session.failures}
     groups = [
         _build_failure_group(
-            signature, tallies, records.get(signature, FailureRecord()), run_dirs, executable
+            signature,
+            tallies,
+            acceptances,
+            records.get(signature, FailureRecord()),
+            run_dirs,
+            executable,
         )
         for signature in signatures
     ]
@@ -199,10 +217,17 @@ def load_triage(
         )
     )
 
-    uncovered = find_uncovered_assertions(tallies[-1].assertion_coverage) if tallies else {}
-    gaps = tallies[-1].search_gaps if tallies else {}
+    latest = tallies[-1]
+    obsolete = [
+        entry for entry in acceptances[-1] if entry.is_obsolete and entry.file in latest.plan_files
+    ]
     return TriageReport(
-        tuple(groups), tuple(map(_summarize_session, tallies)), tuple(runs), uncovered, gaps
+        groups=tuple(groups),
+        sessions=tuple(map(_summarize_session, tallies)),
+        runs=tuple(runs),
+        uncovered_assertions=find_uncovered_assertions(latest.assertion_coverage),
+        search_gaps=latest.search_gaps,
+        obsolete_acceptances=tuple(obsolete),
     )
 
 
@@ -233,37 +258,49 @@ class _FailureTracker:
         self.failed: Counter[str] = Counter()  # Failing runs, by configuration.
         self.passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
         self.passed_since: Counter[str] = Counter()  # Passing runs after it.
+        self.is_accepted = False  # Whether an entry that is not obsolete accepts it.
 
-    def add_session(self, session: RunTally) -> SessionStatus:
+    def add_session(
+        self, session: RunTally, acceptances: Sequence[AcceptanceStatus]
+    ) -> SessionStatus:
         """Update this failure's status with the results of one more test session.
 
         Sessions must be added oldest first, and the first one must contain the failure.
+        `acceptances` has the status of all accepted entries after `session`.
 
         Returns:
             The updated status, such as new or resolved, and the number of runs in `session` that
                 showed the failure.
         """
         retried = session.retried.get(self.signature, [])
+        entries = [entry for entry in acceptances if entry.signature == self.signature]
+        self.is_accepted = any(not entry.is_obsolete for entry in entries)
         if stats := session.failures.get(self.signature):
             if self.state != RESOLVED:  # Passes while it was fixed must not lower its rate.
                 self.passed += self.passed_since
             self.passed_since.clear()
             self.failed.update(stats.configurations)
             self.passed.update({config: session.passed.get(config, 0) for config in self.failed})
-            state = {"": NEW, ACCEPTED: NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
-            self.state = ACCEPTED if stats.accepted_reason else state
+            if any(_has_returned_in(session, entry) for entry in entries):
+                self.state = ONGOING if self.state in (REGRESSED, ONGOING) else REGRESSED
+            elif stats.accepted_reason:
+                self.state = ACCEPTED
+            else:
+                self.state = {"": NEW, ACCEPTED: NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
             return SessionStatus(self.state, stats.runs)
 
         passed = {config: session.passed.get(config, 0) for config in self.failed}
         self.passed_since.update(passed)
         retries_passed = all(exit_code == EXIT_OK for exit_code in retried)
-        if self.state == RESOLVED or (
-            self.expected_occurrences() >= MIN_EXPECTED_OCCURRENCES and retries_passed
-        ):
+        if self.state == RESOLVED or (self.has_enough_passes() and retries_passed):
             self.state = RESOLVED
         else:
             self.state = NOT_SEEN if retried or any(passed.values()) else NOT_RUN
         return SessionStatus(self.state, 0)
+
+    def has_enough_passes(self) -> bool:
+        """Return whether the passes since the last occurrence suffice to call it resolved."""
+        return not self.is_accepted and self.expected_occurrences() >= MIN_EXPECTED_OCCURRENCES
 
     def expected_occurrences(self) -> float:
         """Estimate how often this failure would have recurred if its bug still existed.
@@ -277,17 +314,23 @@ class _FailureTracker:
         )
 
 
+def _has_returned_in(session: RunTally, entry: AcceptanceStatus) -> bool:
+    tally = session.plan_files.get(entry.file)
+    return entry.is_obsolete and tally is not None and entry.signature in tally.failed
+
+
 def _build_failure_group(
     signature: str,
     tallies: Sequence[RunTally],
+    acceptances: Sequence[Sequence[AcceptanceStatus]],
     record: FailureRecord,
     run_dirs: Mapping[str, Path],
     executable: str,
 ) -> FailureGroup:
     """Build the report entry for one failure: its status, occurrences and example run.
 
-    `tallies` holds the statistics of each test session, oldest first. `record` is the failure's
-    entry in failures.json.
+    `tallies` holds the statistics of each test session, oldest first, and `acceptances` the
+    accepted entries after each. `record` is the failure's entry in failures.json.
     """
     sightings = [
         session.failures[signature] for session in tallies if signature in session.failures
@@ -297,9 +340,8 @@ def _build_failure_group(
         sightings[0].first, campaign_stats.parse_datetime(record.first) or sightings[0].first
     )
     tracker = _FailureTracker(signature, is_known=first_seen < tallies[start].started)
-    statuses = [SessionStatus("", 0)] * start + [
-        tracker.add_session(session) for session in tallies[start:]
-    ]
+    statuses = [SessionStatus("", 0)] * start
+    statuses += map(tracker.add_session, tallies[start:], acceptances[start:])
     runs = max(record.count, sum(stats.runs for stats in sightings))  # Old tallies get deleted.
 
     example = next(
@@ -308,7 +350,8 @@ def _build_failure_group(
     run_dir = run_dirs.get(example.directory)
     plot = find_first_plot(run_dir) if run_dir else None
     sentences = _explain_state(tracker, tallies, first_seen, runs)
-    if reason := sightings[-1].accepted_reason:
+    reason = sightings[-1].accepted_reason
+    if reason and tracker.state in (ACCEPTED, NOT_SEEN, NOT_RUN):
         sentences.append(f"Accepted: {sanitize_line(reason)}")
     return FailureGroup(
         signature=signature,
@@ -350,7 +393,7 @@ def _explain_state(
         return [f"Seen in {pluralize(stats.runs, 'run')}."]
     is_fixed = bool(retried) and all(exit_code == EXIT_OK for exit_code in retried)
 
-    if tracker.state in (NEW, REGRESSED, ONGOING):
+    if tracker.state in ACTIVE_STATES:
         sentences = [
             f"Seen in {pluralize(stats.runs, 'run')}, first on {format_day_and_time(first_seen)}."
         ]
@@ -359,7 +402,7 @@ def _explain_state(
             sentences = [
                 f"Seen in {last}, and in {runs:,} since {format_day_and_time(first_seen)}."
             ]
-        if tracker.state == REGRESSED:
+        if tracker.state == REGRESSED and len(sightings) > 1:
             sentences.append(
                 f"Before that, it was last seen on {format_day_and_time(sightings[-2].last)}."
             )
@@ -400,7 +443,7 @@ def _explain_state(
             f"In {sum(map(bool, retried)):,} of {pluralize(len(retried), 'run')}, the plan that "
             "showed this failure had another failure or no verdict, which may hide this one."
         )
-    if tracker.state == NOT_SEEN and tracker.expected_occurrences() < MIN_EXPECTED_OCCURRENCES:
+    if tracker.state == NOT_SEEN and not tracker.has_enough_passes():
         sentences.append("Too few runs have passed to consider this failure resolved.")
     return sentences
 

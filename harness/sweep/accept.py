@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.contracts.effects import EffectOutcome
 from weaklink.harness.contracts.scenarios import SweepFinding
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.runner.plans.plan_loader import find_plan_files, relative_to_cwd
+from weaklink.harness.runner.plans.plan_loader import find_plan_files
 from weaklink.harness.search.acceptance import AcceptedEntry, CampaignFailure
-from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
+from weaklink.harness.search.accepted_file import (
+    get_accepted_key,
+    get_accepted_path,
+    load_accepted,
+    save_accepted,
+)
+from weaklink.harness.store.acceptance_history import find_obsolete_reasons
 from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
-from weaklink.harness.sweep.result import STATE_FILE, SWEEPS_DIRECTORY, SweepState, load_sweep_state
+from weaklink.harness.sweep.result import STATE_FILE, SweepState, load_sweep_state
 
 _OUTCOMES = ("failed", *map(str, EffectOutcome))
 
@@ -70,7 +77,7 @@ class AcceptanceUpdate(Struct, frozen=True):
 
     path: Path
     added: Sequence[AcceptedEntry | CampaignFailure]
-    removed: Sequence[AcceptedEntry]
+    removed: Sequence[AcceptedEntry | CampaignFailure]
     remaining: Sequence[str]
 
 
@@ -80,7 +87,7 @@ def update_accepted_file(
     """Remove the obsolete entries and, given a `reason`, accept the selected findings.
 
     If both a sweep and a campaign have results, the selection decides between them. Otherwise the
-    campaign is used if it is more recent and has failures.
+    campaign is used if it is more recent and has failures or obsolete entries.
 
     Raises:
         UserError: If `name` has not been searched, or the file or an argument is invalid.
@@ -96,15 +103,17 @@ def update_accepted_file(
         return _accept_sweep_findings(plan_file, results_dir, reason, selection)
 
     path = get_accepted_path(plan_file)
-    key = str(relative_to_cwd(path))
-    tallies = [tally for tally in load_tallies(results_dir).values() if key in tally.unaccepted]
+    key = get_accepted_key(plan_file)
+    all_tallies = load_tallies(results_dir).values()
+    tallies = [tally for tally in all_tallies if key in tally.unaccepted]
     sweeps = {} if selection.signatures else _load_sweep_states(plan_file, results_dir)
     if tallies:
         session = group_into_sessions(tallies, [])[-1]
         found = session.unaccepted[key]
+        obsolete = find_obsolete_reasons(group_into_sessions(all_tallies, []), key)
         is_newer = all(file.lstat().st_mtime < session.ended.timestamp() for file in sweeps)
-        if not sweeps or (found and is_newer):
-            return _accept_campaign_failures(path, found, reason, selection.signatures)
+        if not sweeps or ((found or obsolete) and is_newer):
+            return _accept_campaign_failures(path, found, obsolete, reason, selection.signatures)
 
     if not sweeps:
         searches = "chaos or fuzz" if selection.signatures else "sweep, chaos or fuzz"
@@ -116,14 +125,21 @@ def update_accepted_file(
 
 
 def _accept_campaign_failures(
-    path: Path, found: Collection[str], reason: str, texts: Sequence[str]
+    path: Path,
+    found: Collection[str],
+    obsolete: Mapping[str, str],
+    reason: str,
+    texts: Sequence[str],
 ) -> AcceptanceUpdate:
     """Add the signatures in `found` that contain one of the `texts`, or all if there are none.
 
-    No entry is removed, because a random search cannot show that a failure is gone.
+    The entries whose signature and reason are in `obsolete` are removed.
     """
     accepted = load_accepted(path)
-    new = sorted(set(found) - accepted.campaign_reasons.keys())
+    entries = accepted.campaign_failures
+    removed = [entry for entry in entries if obsolete.get(entry.signature) == entry.reason]
+    kept = [entry for entry in entries if entry not in removed]
+    new = sorted(set(found) - {entry.signature for entry in kept})
     for text in texts:
         if not any(text in signature for signature in found):
             raise UserError(
@@ -133,15 +149,21 @@ def _accept_campaign_failures(
     selected = new
     if texts:
         selected = [signature for signature in new if any(text in signature for text in texts)]
+    if removed and not reason:
+        selected = []
     if selected and not reason:
         raise UserError(f"--reason: say why these failures are acceptable:{_format_list(selected)}")
+    if returned := [signature for signature in selected if obsolete.get(signature) == reason]:
+        raise UserError(
+            "--reason: these failures are back after they were resolved, so they need a new "
+            f"reason:{_format_list(returned)}"
+        )
 
     added = [CampaignFailure(signature=signature, reason=reason) for signature in selected]
-    if added:
-        entries = (*accepted.campaign_failures, *added)
-        save_accepted(path, replace(accepted, campaign_failures=entries))
+    if added or removed:
+        save_accepted(path, replace(accepted, campaign_failures=(*kept, *added)))
     remaining = [signature for signature in new if signature not in selected]
-    return AcceptanceUpdate(path, added, [], remaining)
+    return AcceptanceUpdate(path, added, removed, remaining)
 
 
 def _format_list(signatures: Sequence[str]) -> str:

@@ -34,7 +34,6 @@ from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.store.run_result import RunResult
 
-SWEEPS_DIRECTORY = "sweeps"
 STATE_FILE = "sweep.json"
 PAGE_FILE = "coverage.html"
 _STATE_VERSION = 2  # Version 1 had verdicts from shared clusters.

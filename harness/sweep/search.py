@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap
@@ -52,7 +53,6 @@ from weaklink.harness.sweep.reporter import SweepReporter
 from weaklink.harness.sweep.result import (
     PAGE_FILE,
     STATE_FILE,
-    SWEEPS_DIRECTORY,
     CaseResult,
     SweepResult,
     report_case,

@@ -89,6 +89,9 @@ def _print_result(result: CampaignResult) -> None:
     retried = set(result.retried) - result.accepted.keys()
     paragraphs = _format_failure_groups(result.triage, result.failures, retried)
     paragraphs += map(_format_accepted_runs, result.accepted.values())
+    for entry in result.triage.obsolete_acceptances:
+        heading = f"obsolete acceptance: {sanitize_line(entry.signature)}"
+        paragraphs.append(format_block(heading, [sanitize_line(entry.advice)]) + "\n")
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
     paragraphs += _format_state_coverage(result.state_coverage, len(result.runs))
     if result.fault_runs:

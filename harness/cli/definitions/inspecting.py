@@ -231,6 +231,36 @@ def report(run: str, open_: bool, results_dir: Path) -> int:
     return commands.regenerate_report(run, results_dir)
 
 
+@define_command(
+    "weaklink merge jobs/shard-1 jobs/shard-2 jobs/shard-3",
+    "weaklink merge jobs/fuzz jobs/chaos --job-result unit-tests=success",
+)
+@argument(
+    "directories",
+    nargs=-1,
+    required=True,
+    metavar="DIRECTORY...",
+    help="The results directory of each job that should have run, whether or not it exists.",
+)
+@click.option(
+    "--job-result",
+    multiple=True,
+    metavar="NAME=RESULT",
+    help="How a job ended according to the CI system: success or failure. Any other result counts "
+    "as missing. Can be repeated.",
+)
+@results_dir_option
+def merge(directories: tuple[str, ...], job_result: tuple[str, ...], results_dir: Path) -> int:
+    """Merge the results of jobs and shards into one page.
+
+    The page names each job and shard that is missing. The exit code is 0 only if all of them
+    finished, and every failure is accepted.
+    """
+    from weaklink.harness.cli.commands.merge import merge_results
+
+    return merge_results(list(map(Path, directories)), job_result, results_dir)
+
+
 @define_command("weaklink github --upload-images --issues")
 @results_dir_option
 @click.option(
@@ -243,7 +273,8 @@ def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
     """Publish the latest results in a GitHub Actions job.
 
     Write the job summary and annotations for the latest session of runs. If the job's search did
-    not run or did not finish, the summary says so, and the exit code is 2.
+    not run or did not finish, or a shard or merged job is missing, the summary says so, and the
+    exit code is 2.
     """
     from weaklink.harness.cli.commands import github as commands
 

@@ -243,7 +243,7 @@ def accept(
     """Accept findings of the last search, so that only new ones fail.
 
     This applies to `sweep`, `chaos` and `fuzz`. For shop.yaml, the findings are saved in
-    shop.accepted.yaml, which you should commit. A sweep's entries that no longer occur are removed.
+    shop.accepted.yaml, which you should commit. Entries that have become obsolete are removed.
     Without --reason, nothing is added.
     """
     from weaklink.harness.cli.commands.accept import accept_findings

@@ -1,8 +1,8 @@
 """Write index.html, the page of a results directory.
 
-It shows the failure groups, the latest runs with their anomaly graphs, each plan's verdicts in the
-recent sessions, and a table of all saved runs. Links are relative, and avoid the `latest` symbolic
-links, so that they work in a moved directory and in a CI artifact.
+It starts with the latest session: what is missing, its failures, and its runs with their anomaly
+graphs. Each plan's recent verdicts, earlier failures and all saved runs follow. Links are relative,
+and avoid the `latest` symbolic links, so that they work in a moved directory and in a CI artifact.
 """
 
 from __future__ import annotations
@@ -30,11 +30,12 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
-from weaklink.harness.store.job_status import JobStatus
+from weaklink.harness.store.job_status import JobStatus, load_session_status
 from weaklink.harness.store.run_directory import find_first_plot, write_atomic
 from weaklink.harness.store.run_result import capitalize_sentence, first_clause
 from weaklink.harness.store.triage import (
     ACCEPTED,
+    ACTIVE_STATES,
     NEW,
     NOT_RUN,
     NOT_SEEN,
@@ -53,7 +54,7 @@ MAX_SESSIONS = 14  # Columns in the tables of sessions.
 MAX_LATEST_RUNS = 6
 INITIAL_ROW_COUNT = 20  # Rows of the table of runs that are shown at first.
 
-_URGENT_STATES = (NEW, REGRESSED, ONGOING)  # These groups come before the latest runs.
+_CURRENT_STATES = (*ACTIVE_STATES, ACCEPTED)  # These groups come before the latest runs.
 _EXIT_CODES_WORST_FIRST = (EXIT_FAILED, EXIT_ERROR, EXIT_UNKNOWN, EXIT_OK)
 _CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
 _STATE_DESCRIPTIONS = {
@@ -107,7 +108,8 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
     Args:
         results_dir: The results directory.
         executable: The first word of the commands that the page shows.
-        job: The status of the current job. If it is incomplete, the page says so.
+        job: The status of the current job. If it is incomplete, the page says so. Missing shards
+            and merged jobs are shown even without it.
 
     Returns:
         The path of the page.
@@ -122,6 +124,7 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
     ensure_inside(results_dir, index_path)
     check_replaceable(index_path, INDEX_PAGE)
     triage = load_triage(results_dir, executable)
+    job = job or load_session_status(results_dir, triage.sessions)
     env = create_jinja_env()
     stylesheet = Markup(read_stylesheet())
     env.filters |= {
@@ -138,17 +141,18 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
     html = env.get_template("index.html.j2").render(
         style=stylesheet,
         title=format_triage_title(triage, job),
-        job_notes=job.notes if job else [],
+        job=job,
+        obsolete_acceptances=triage.obsolete_acceptances,
         groups={state: groups for state, groups in groups_by_state.items() if groups},
         meaning=_STATE_DESCRIPTIONS,
         all_groups=triage.groups,
-        urgent_states=_URGENT_STATES,
+        current_states=_CURRENT_STATES,
         sessions=sessions,
         plan_verdicts=_tabulate_plan_verdicts(sessions, rows),
         omitted_sessions=max(0, len(triage.sessions) - MAX_SESSIONS),
         uncovered_assertions=triage.uncovered_assertions,
         search_gaps=triage.search_gaps,
-        latest_runs=_select_latest_runs(results_dir, rows),
+        latest_runs=_select_latest_runs(results_dir, rows, sessions),
         rows=rows,
         initial_rows=INITIAL_ROW_COUNT,
         executable=executable,
@@ -164,18 +168,37 @@ def format_triage_title(triage: TriageReport, job: JobStatus | None = None) -> s
         return "The search did not run"
     if job and job.unfinished:
         return "The search did not finish"
-    if not triage.sessions:
-        return "No run yet"
 
     counts = Counter(group.state for group in triage.groups)
     parts = [f"{counts[state]:,} {state}" for state in TRIAGE_STATES if counts[state]]
-    if counts[NEW] or counts[REGRESSED]:
+    if triage.obsolete_acceptances:
+        parts.append(pluralize(len(triage.obsolete_acceptances), "obsolete acceptance"))
+
+    if job and not job.is_complete:
+        title = "Some results are missing"
+    elif counts[NEW] or counts[REGRESSED]:
         return ", ".join(parts)
-    title = f"Nothing new: {', '.join(parts)}" if parts else "Nothing failed"
-    gaps = [gap for found in triage.search_gaps.values() for gap in found if not gap.is_accepted]
-    if gaps:
-        return f"{title}, but the searches have {pluralize(len(gaps), 'gap')}"
-    return title if parts or triage.sessions[-1].passed else "No run passed"
+    elif job and job.failed_jobs:
+        title = f"{pluralize(len(job.failed_jobs), 'job')} failed"
+    else:
+        title = _describe_session_without_news(triage)
+    if parts:
+        separator = "; " if job and job.notes else ": "
+        title += separator + ", ".join(parts)
+    if gaps := triage.unaccepted_gaps:
+        conjunction = "and" if job and job.notes else "but"
+        title += f", {conjunction} the searches have {pluralize(len(gaps), 'gap')}"
+    return title
+
+
+def _describe_session_without_news(triage: TriageReport) -> str:
+    if not triage.sessions:
+        return "No run yet"
+    if any(group.state in _CURRENT_STATES for group in triage.groups):
+        return "Nothing new"
+    if triage.sessions[-1].passed or triage.unaccepted_gaps:
+        return "Nothing failed"
+    return "No run passed"
 
 
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
@@ -209,9 +232,13 @@ def _describe_expected_anomaly(run: SavedRunSummary) -> str:
     return ""
 
 
-def _select_latest_runs(results_dir: Path, rows: Sequence[RunTableRow]) -> list[LatestRunCard]:
-    """Return cards for the newest runs that have a report. `rows` starts with the newest."""
+def _select_latest_runs(
+    results_dir: Path, rows: Sequence[RunTableRow], sessions: Sequence[SessionSummary]
+) -> list[LatestRunCard]:
+    """Return cards for the latest session's runs with a report. The lists start with the newest."""
     reported = [row for row in rows if row.has_report]
+    if sessions:
+        reported = [row for row in reported if row.started >= sessions[0].start_time]
     return [
         LatestRunCard(row, _find_thumbnail(results_dir / row.directory))
         for row in reported[:MAX_LATEST_RUNS]

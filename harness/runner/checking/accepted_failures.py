@@ -37,6 +37,14 @@ def list_new_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> lis
     return signatures
 
 
+def list_all_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> set[str]:
+    """Return the signatures of all of a run's unexpected findings, including the accepted ones."""
+    signatures: set[str] = set()
+    for name, outcome in outcomes.items():
+        signatures.update(_list_check_signatures(plan, name, outcome))
+    return signatures
+
+
 def mark_accepted_checks(
     plan: Plan, outcomes: Mapping[str, CheckOutcome], reasons: Mapping[str, str]
 ) -> dict[str, CheckOutcome]:

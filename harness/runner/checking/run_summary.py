@@ -13,7 +13,7 @@ from weaklink.harness.analysis.fault_overlaps import find_overlapping_faults
 from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.base.exit_codes import combine_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict, ViolationAlarm
 from weaklink.harness.contracts.nemesis import get_declared_name
@@ -118,11 +118,16 @@ def build_run_result(
 def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
     """Return the string that groups runs with the same failure, or "" if the run passed.
 
-    This signature starts with the name of the system and of any seeded bugs.
+    This signature starts with the name of the system and of any seeded bugs. That of an unknown
+    run ends with the name of the plan, because the same code has another cause and another remedy
+    in each plan.
     """
     if not (signatures := failure_signatures(results)):
         return ""
-    return format_signature(plan, signatures[0])
+    signature = format_signature(plan, signatures[0])
+    if any(outcome.exit_code == EXIT_FAILED for outcome in results.values()):
+        return signature
+    return f"{signature} in {plan.name}"
 
 
 def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -> Iterator[RunNote]:

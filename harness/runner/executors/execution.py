@@ -49,6 +49,14 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 
+def parse_shard(text: str) -> tuple[int, int]:
+    """Return the K and N of "K/N", or raise UserError unless 1 <= K <= N."""
+    match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", text)
+    if match is None or not 1 <= int(match[1]) <= int(match[2]):
+        raise UserError(f"--shard: expected K/N, such as 2/4, got {text!r}")
+    return int(match[1]), int(match[2])
+
+
 class ExecutorConfig(Struct, frozen=True):
     """Where runs execute, and how many execute in parallel.
 
@@ -70,10 +78,8 @@ class ExecutorConfig(Struct, frozen=True):
         """
         if not self.shard:
             return items
-        match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", self.shard)
-        if match is None or not 1 <= int(match[1]) <= int(match[2]):
-            raise UserError(f"--shard: expected K/N, such as 2/4, got {self.shard!r}")
-        return islice(items, int(match[1]) - 1, None, int(match[2]))
+        number, count = parse_shard(self.shard)
+        return islice(items, number - 1, None, count)
 
     def parallelism(self, plans: Sequence[Plan]) -> int:
         """Return the number of parallel runs, or 0 to let the Dask cluster decide.

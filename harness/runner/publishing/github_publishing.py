@@ -66,8 +66,8 @@ def publish_results(
     triage = load_triage(results_dir)
     note_skipped_runs(results_dir)
     in_actions = "GITHUB_STEP_SUMMARY" in os.environ
-    job = load_job_status(results_dir, triage.sessions[-1].end_time if triage.sessions else None)
-    if not (triage.sessions or job.unfinished or in_actions):
+    job = load_job_status(results_dir, triage.sessions)
+    if not (triage.sessions or job.unfinished or job.merged_jobs or in_actions):
         raise UserError(f"{results_dir}: no saved runs were found")
     if in_actions and not job.has_results:
         _replace_cached_junit_reports(results_dir, job)
@@ -111,6 +111,7 @@ def publish_results(
             for group in triage.groups
             if group.state in (NEW, REGRESSED)
         ]
+        output += map(text.format_obsolete_annotation, triage.obsolete_acceptances)
     return Publication(output, errors, job)
 
 

@@ -16,8 +16,10 @@ from weaklink.harness.store.campaign_stats import describe_skipped_runs, list_ru
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.job_status import (
     JobStatus,
+    ShardedCommand,
     describe_unfinished_command,
     mark_unfinished,
+    record_shard,
     stamp_workflow_run,
 )
 from weaklink.harness.store.run_result import RunResult
@@ -43,6 +45,14 @@ def track_command(command: str, results_dir: Path, junit_path: Path | None) -> I
                 with suppress(UserError):
                     junit.ensure_test(junit_path, unfinished)
             raise
+
+
+@contextmanager
+def track_shard(results_dir: Path, command: ShardedCommand, number: int) -> Iterator[None]:
+    """Record a shard if the block ends normally, and make the index name the missing ones."""
+    with record_shard(results_dir, command, number):
+        yield
+    write_index(results_dir)
 
 
 def write_reports(

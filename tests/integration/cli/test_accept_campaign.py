@@ -20,8 +20,10 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.search.accepted_file import load_accepted
+from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.events import RunFinished
 from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.store.triage import load_triage
 from weaklink.harness.sweep.result import SweepState
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
@@ -164,6 +166,58 @@ def test_signatures_are_selected_from_all_shards_of_the_last_campaign(
     assert main(["accept", "a.yaml", "--reason", "2"]) == 0
     reasons = load_accepted(ACCEPTED_FILE).campaign_reasons
     assert reasons == {"toy: data: lost": "1", "toy: data: stale": "2"}
+
+
+def run_night() -> CampaignResult:
+    return weaklink.chaos("a.yaml", max_time="3s", seed=0, jobs=1)
+
+
+def test_failure_that_returns_after_its_acceptance_became_obsolete_fails(
+    checks: dict[str, CheckResult], capsys: Output
+) -> None:
+    fail_and_accept()
+    assert run_night().passed
+
+    bug = checks.pop("data")
+    fixed = run_night()
+    assert fixed.passed and fixed.triage
+    assert [entry.reason for entry in fixed.triage.obsolete_acceptances] == ["Issue 7"]
+    page = Path("results/index.html").read_text()
+    sections = ("obsolete-acceptances", "plan-verdicts", "resolved")
+    positions = [page.index(f'id="{section}"') for section in sections]
+    assert positions == sorted(positions)
+    capsys.readouterr()
+    assert main(["github"]) == 0
+    assert "accepted.yaml" in capsys.readouterr().out
+
+    checks["data"] = bug
+    for state in ("regressed", "ongoing"):
+        assert main(["chaos", "a.yaml", *ONE_RUN]) == 1
+        assert [group.state for group in load_triage(Path("results")).groups] == [state]
+    assert main(["accept", "a.yaml", "--reason", "Issue 7"]) == 254
+    assert main(["accept", "a.yaml", "--reason", "Issue 7, reopened"]) == 0
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+
+
+def test_accept_removes_only_the_obsolete_entry(checks: dict[str, CheckResult]) -> None:
+    checks["data"] = make_violation("old", "rare")
+    fail_and_accept()
+    checks["data"] = make_violation("old")
+    assert run_night().passed
+    del checks["data"]
+    assert run_night().passed
+    assert main(["accept", "a.yaml"]) == 0
+    assert list(load_accepted(ACCEPTED_FILE).campaign_reasons) == ["toy: data: rare"]
+
+
+def test_rare_failure_stays_accepted_after_a_quiet_night(checks: dict[str, CheckResult]) -> None:
+    fail_and_accept()
+    bug = checks.pop("data")
+    quiet = run_night()
+    assert quiet.triage and not quiet.triage.obsolete_acceptances
+    assert [group.state for group in quiet.triage.groups] == ["not seen"]
+    checks["data"] = bug
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
 
 
 def test_sweep_and_campaign_keep_each_others_entries() -> None:

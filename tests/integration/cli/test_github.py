@@ -239,7 +239,7 @@ def test_results_cannot_inject_commands_or_upload_linked_files(
 
 
 class FakeActionsRunner:
-    """Runs the steps of a workflow job, in a new workspace each time.
+    """Runs the jobs of the example workflow, each in a new workspace.
 
     Actions are emulated as documented. `setup-python` creates a virtual environment that later jobs
     reuse, and `sudo` does nothing.
@@ -250,32 +250,45 @@ class FakeActionsRunner:
         self._repository = repository
         self._github = github
         self._caches: dict[str, Path] = {}
-        self.job_count = 0
+        self._run_id = 0
         (directory / "bin").mkdir(parents=True)
         (directory / "bin/sudo").symlink_to(str(shutil.which("true")))
 
-    def run_job(self) -> dict[str, int]:
-        """Run the job, and return the exit code of each executed step by name."""
-        self.job_count += 1
-        self.job_dir = self._directory / str(self.job_count)
-        self.log = ""
-        codes = {}
-        (self.job_dir / "work").mkdir(parents=True)
+    def run_workflow(self, lost_shard: int | None = None) -> list[str]:
+        """Run all jobs except that of `lost_shard`, and return the names of the failed steps."""
+        self._run_id += 1
+        self.artifacts = self._directory / f"{self._run_id}-artifacts"
         workflow = yaml.safe_load((self._repository / ".github/workflows/weaklink.yml").read_text())
-        self._context = {f"env.{name}": value for name, value in workflow["env"].items()}
-        self._context |= {"github.run_id": str(self.job_count), "github.run_attempt": "1"}
+        shards = workflow["jobs"]["search"]["strategy"]["matrix"]["shard"]
+        failed = []
+        for shard in shards:
+            if shard != lost_shard:
+                context = {"matrix.shard": str(shard), "strategy.job-total": str(len(shards))}
+                failed += self._run_job(workflow, "search", context)
+        context = {"needs.search.result": "failure" if failed else "success"}
+        failed += self._run_job(workflow, "report", context)
+        return list(dict.fromkeys(failed))
+
+    def _run_job(self, workflow: dict[str, Any], name: str, context: dict[str, str]) -> list[str]:
+        job = workflow["jobs"][name]
+        self.job_dir = self._directory / f"{self._run_id}-{name}{context.get('matrix.shard', '')}"
+        self.log = ""
+        (self.job_dir / "work").mkdir(parents=True)
+        self._context = context | {f"env.{name}": value for name, value in workflow["env"].items()}
+        self._context |= {"github.run_id": str(self._run_id), "github.run_attempt": "1"}
         self._context |= {"github.token": "ghs_token", "secrets.TOKEN": "t0p-s3cret"}
-        self._environment = {**os.environ, **workflow["env"], "GITHUB_RUN_ID": str(self.job_count)}
+        self._environment = {**os.environ, **workflow["env"], "GITHUB_RUN_ID": str(self._run_id)}
         self._environment |= {"GITHUB_STEP_SUMMARY": str(self.job_dir / SUMMARY)}
         self._environment["PATH"] = f"{self._directory}/bin:{os.defpath}"
         del self._environment["GITHUB_TOKEN"]
-        self._github.permissions = {k for k, v in workflow["permissions"].items() if v == "write"}
-        for step in workflow["jobs"]["test"]["steps"]:
-            if step.pop("if", "") == "${{ !cancelled() }}" or not any(codes.values()):
-                codes[step.get("name") or step["uses"]] = self._run_step(
-                    self._expand_expressions(step)
-                )
-        return codes
+        permissions = job.get("permissions", workflow["permissions"])
+        self._github.permissions = {k for k, v in permissions.items() if v == "write"}
+        failed: list[str] = []
+        for step in map(dict, job["steps"]):
+            should_run = step.pop("if", "") == "${{ !cancelled() }}" or not failed
+            if should_run and self._run_step(self._expand_expressions(step)) != 0:
+                failed.append(step["name"])
+        return failed
 
     def _expand_expressions(self, value: Any) -> Any:
         if isinstance(value, dict):
@@ -314,7 +327,10 @@ class FakeActionsRunner:
                 self._caches[inputs["key"]] = self.job_dir / "cache"
                 shutil.copytree(workspace / inputs["path"], self.job_dir / "cache", symlinks=True)
             case "upload-artifact":
-                copy_artifact(workspace, inputs["path"], self.job_dir / "artifact")
+                copy_artifact(workspace, inputs["path"], self.artifacts / inputs["name"])
+            case "download-artifact":
+                for artifact in self.artifacts.glob(inputs["pattern"]):
+                    shutil.copytree(artifact, workspace / inputs["path"] / artifact.name)
             case action:
                 raise AssertionError(f"no such action: {action}")
         return 0
@@ -322,7 +338,7 @@ class FakeActionsRunner:
 
 @pytest.mark.real
 @pytest.mark.timeout(3600)
-def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -> None:
+def test_example_workflow_tracks_a_failure_and_notices_a_lost_shard(github: FakeGitHub) -> None:
     store = Path("store").resolve()
     (store / ".github/workflows").mkdir(parents=True)
     (store / "plans").mkdir()
@@ -334,41 +350,44 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
         "git+https://github.com/OWNER/weaklink": f"git+file://{ROOT}",
         "--max-time 30m": "--driver sim --seed 0 --max-time 1ms",  # Exactly one run.
         "--upload-images  #": "--upload-images --issues  #",
-        "env.WEAKLINK_ARGS }}\n": (
-            'env.WEAKLINK_ARGS }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n'
-        ),
+        "job-total }}\n": ('job-total }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n'),
     }.items():
         assert old in workflow
         workflow = workflow.replace(old, new)
     (store / ".github/workflows/weaklink.yml").write_text(workflow)
     runner = FakeActionsRunner(Path("runner").resolve(), store, github)
 
-    def run_nightly_job(bug: str) -> tuple[list[str], str]:
+    def run_nightly_job(bug: str, lost_shard: int | None = None) -> tuple[list[str], str]:
         (store / "plans/store.yaml").write_text(plan.replace("${BUG:-}", bug))
-        failed = [name for name, code in runner.run_job().items() if code]
+        failed = runner.run_workflow(lost_shard)
         return failed, (runner.job_dir / SUMMARY).read_text()
 
     failed, summary = run_nightly_job("stale")
     assert (
-        failed == ["Search for bugs"]
+        failed == ["Search for bugs", "Merge the results"]
         and "### New" in summary
         and "\n::error title=New" in runner.log
     )
-    plots = {path.read_bytes() for path in runner.job_dir.glob("artifact/*/*/anomalies/*.png")}
+    plots = {path.read_bytes() for path in runner.artifacts.glob("results-1/*/*/anomalies/*.png")}
     assert github.fetch_images(summary) and set(github.fetch_images(summary)) <= plots
     issues = len(github.issues)
     assert issues and github.fetch_images(github.issues[0]["body"])
     assert "## The operations that contradict each other" in github.issues[0]["body"]
     files = [path for path in runner.job_dir.glob("cache/**/*") if path.is_file()]
-    assert (runner.job_dir / "artifact/index.html").exists()
+    assert (runner.artifacts / "results-1/index.html").exists()
     assert not [path for path in files if b"t0p-s3cret" in path.read_bytes()]
 
     failed, summary = run_nightly_job("stale")
-    assert failed == ["Search for bugs"] and "### Ongoing" in summary and "### New" not in summary
-    assert "::error" not in runner.log and len(github.issues) == issues
+    assert failed == ["Search for bugs", "Merge the results"]
+    assert "### Ongoing" in summary and "### New" not in summary
+    assert "::error title" not in runner.log and len(github.issues) == issues
 
     failed, summary = run_nightly_job("")
     assert not failed and "**Not seen:**" in summary and "Ongoing" not in summary
+
+    failed, summary = run_nightly_job("", lost_shard=2)
+    assert failed == ["Merge the results", "Publish the summary"]
+    assert "Shard 2 is missing" in summary
 
 
 def test_summary_warns_when_no_run_passed(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import html
 import re
 import shlex
@@ -40,6 +41,7 @@ def find_step(job: str, text: str) -> dict[str, Any]:
 
 def expand_command(step: dict[str, Any], search: str) -> list[str]:
     command = step["run"].replace("${{ matrix.arguments }}", SEARCHES[search])
+    command = re.sub(r"\$\{\{ needs\.\w+\.result \}\}", "success", command)
     return shlex.split(Template(command).substitute(WORKFLOW["env"]))
 
 
@@ -113,9 +115,33 @@ def test_all_claims_are_measured() -> None:
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize("job", ["search", "claims"])
+@pytest.mark.parametrize("job", ["search", "claims", "report"])
 def test_results_are_always_uploaded(job: str) -> None:
     assert find_step(job, "upload-artifact")["if"] == "always()"
+
+
+@pytest.mark.quick
+def test_report_expects_every_job() -> None:
+    other_jobs = [name for name in JOBS if name != "report"]
+    assert JOBS["report"]["needs"] == other_jobs
+    assert JOBS["report"]["if"] == "always()"
+    merge = parse_command(shlex.split(find_step("report", "weaklink merge")["run"]))
+    assert list(merge["job_result"]) == [
+        f"{name}=${{{{ needs.{name}.result }}}}" for name in other_jobs
+    ]
+
+    artifact_name = find_step("search", "upload-artifact")["with"]["name"]
+    artifacts = [artifact_name.replace("${{ matrix.name }}", name) for name in SEARCHES]
+    download = find_step("report", "download-artifact")["with"]
+    assert fnmatch.filter(artifacts, download["pattern"]) == artifacts
+    assert list(merge["directories"]) == [f"{download['path']}/{name}" for name in artifacts]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("job", ["search", "report"])
+def test_job_starts_from_the_merged_results_of_the_last_night(job: str) -> None:
+    saved_key = find_step("report", "cache/save")["with"]["key"]
+    assert saved_key.startswith(find_step(job, "cache/restore")["with"]["restore-keys"])
 
 
 def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
@@ -130,11 +156,16 @@ def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
         failure = ["toy-split-brain", "--set", "expect={}", "--driver", "sim", "--seed", "1"]
         assert main(["chaos", *failure, "--max-time", "0s", "--jobs", "1"]) == 1
         Path("results/index.html").unlink()  # A search that is killed does not write it.
-        assert main(shlex.split(find_step("search", "weaklink github")["run"])[1:]) == 0
-    copy_artifact(workspace, find_step("search", "upload-artifact")["with"]["path"], artifact)
+        uploaded = find_step("search", "upload-artifact")["with"]["path"]
+        copy_artifact(workspace, uploaded, workspace / "jobs/search-chaos-sim")
+        shutil.rmtree("results")
+        assert main(shlex.split(find_step("report", "weaklink merge")["run"])[1:]) == 1
+        assert main(shlex.split(find_step("report", "weaklink github")["run"])[1:]) == 2
+    copy_artifact(workspace, find_step("report", "upload-artifact")["with"]["path"], artifact)
     shutil.rmtree(workspace)
 
     linked = follow_links(artifact / "index.html")
     assert [path for path in linked if not (path.exists() and path.is_relative_to(artifact))] == []
     assert {"failure.md", "report.html"} <= {path.name for path in linked}
     assert re.search(r'<img [^>]*src="[^"]*\.png"', (artifact / "index.html").read_text())
+    assert "search-chaos-live" in (artifact / "index.html").read_text()

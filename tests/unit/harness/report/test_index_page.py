@@ -121,6 +121,13 @@ def test_thumbnail_is_the_anomaly_or_else_the_timeline(tmp_path: Path) -> None:
     ]
 
 
+def test_failed_run_of_an_earlier_session_is_not_among_the_latest(tmp_path: Path) -> None:
+    add_report(write_run(tmp_path, "a", "20270101", exit_code=1, signature="kv: lost"))
+    write_run(tmp_path, "a", "20270102")
+    page = report.write_results_index(tmp_path).read_text()
+    assert page.index('id="plan-verdicts"') < page.index("a/20270101")
+
+
 def test_index_is_written_when_there_are_no_runs(tmp_path: Path) -> None:
     path = report.write_results_index(tmp_path / "none")
     assert "No run yet" in path.read_text()

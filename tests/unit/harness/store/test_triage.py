@@ -294,3 +294,10 @@ def test_recurring_failure_is_described_by_its_newest_run(tmp_path: Path, hours:
     group = find_group(tmp_path)
     assert (group.summary, group.reproduce, group.run_dir) == ("new", command, newest)
     assert (group.first_seen, group.runs) == (START, 2)
+
+
+@pytest.mark.parametrize("drivers", [("sim", "live"), ("live", "sim"), ("process-sim", "live")])
+def test_simulated_example_is_preferred(drivers: tuple[str, str], tmp_path: Path) -> None:
+    for hours, driver in enumerate(drivers):
+        write_run(tmp_path, hours, driver=driver, summary=driver)
+    assert find_group(tmp_path).summary != "live"

@@ -1,0 +1,37 @@
+"""`weaklink merge`: combine the results of several jobs or shards."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.cli.terminal import echo
+from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.runner.publishing.merging import merge_jobs
+from weaklink.harness.store.triage import ACTIVE_STATES
+
+
+def merge_results(job_dirs: Sequence[Path], job_results: Sequence[str], results_dir: Path) -> int:
+    """Merge the results, print what failed or is missing, and return the exit code."""
+    results_by_job: dict[str, str] = {}
+    for text in job_results:
+        name, separator, result = text.partition("=")
+        if not name or not separator:
+            raise UserError(f"--job-result: expected NAME=RESULT, as in lint=success, got {text!r}")
+        if name in results_by_job:
+            raise UserError(f"--job-result: {name} is given twice")
+        results_by_job[name] = result
+
+    merged = merge_jobs(job_dirs, results_by_job, results_dir)
+    lines = merged.status.notes
+    if merged.status.has_results:
+        for group in merged.triage.groups:
+            if group.state in ACTIVE_STATES:
+                lines.append(f"{group.state}: {group.summary}")
+        lines += dict.fromkeys(entry.advice for entry in merged.triage.obsolete_acceptances)
+    echo(merged.title)
+    for line in lines:
+        echo(f"  {sanitize_line(line)}")
+    echo(f"Report: {merged.page}")
+    return merged.exit_code

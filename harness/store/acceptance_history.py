@@ -1,0 +1,138 @@
+"""Decide which accepted failures of `chaos` and `fuzz` are fixed, so that their entries expire.
+
+An entry becomes obsolete in a session in which its failure did not occur, no retry of that failure
+was inconclusive, and chance no longer explains the passes since its last occurrence. It then stays
+obsolete until the user deletes it or changes its reason. Each plan file has its own history.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.store.campaign_stats import PlanFileTally, RunTally
+
+# The return of an accepted failure turns a green night red. Calling it fixed therefore takes more
+# evidence than for other failures, which fail the night whether or not they were resolved.
+MAX_CHANCE_OF_ABSENCE = 0.001
+
+
+class AcceptanceStatus(Struct, frozen=True):
+    """An entry of a file of accepted failures, after one session.
+
+    Attributes:
+        is_obsolete: Whether the failure was resolved, so that the entry no longer accepts it.
+        has_returned: Whether the failure has occurred since then.
+    """
+
+    file: str
+    signature: str
+    reason: str
+    is_obsolete: bool = False
+    has_returned: bool = False
+
+    @property
+    def advice(self) -> str:
+        """What happened to an obsolete entry, and what to do about it."""
+        entry = f'"{self.reason}" in {self.file}'
+        if self.has_returned:
+            return (
+                f"The failure is back after it was resolved, so {entry} no longer accepts it. "
+                "Fix it, or accept it with a new reason."
+            )
+        return (
+            f"The acceptance {entry} is obsolete, because the failure is resolved. "
+            "Delete the entry, or let `weaklink accept` remove it."
+        )
+
+
+def track_acceptances(sessions: Sequence[RunTally]) -> list[list[AcceptanceStatus]]:
+    """Return the status of all entries after each of `sessions`, which are ordered oldest first."""
+    entries: set[tuple[str, str]] = set()
+    for session in sessions:
+        for file, tally in session.plan_files.items():
+            entries.update((file, signature) for signature in tally.reasons)
+
+    statuses: list[list[AcceptanceStatus]] = [[] for _ in sessions]
+    for file, signature in sorted(entries):
+        tracker = _AcceptanceTracker(file, signature)
+        for session, session_statuses in zip(sessions, statuses, strict=True):
+            if file in session.plan_files:
+                tracker.add_session(session.plan_files[file], session.retried.get(signature, []))
+            if tracker.status:
+                session_statuses.append(tracker.status)
+    return statuses
+
+
+def find_obsolete_reasons(sessions: Sequence[RunTally], file: str) -> dict[str, str]:
+    """Return the reason of each entry of a file that is obsolete after `sessions`, by signature."""
+    if not sessions:
+        return {}
+    return {
+        status.signature: status.reason
+        for status in track_acceptances(sessions)[-1]
+        if status.file == file and status.is_obsolete
+    }
+
+
+def compute_chance_of_absence(failed: int, passed: int, passed_since: int) -> float:
+    """Return the probability that an unchanged failure misses the last `passed_since` runs.
+
+    This is Fisher's exact test. Unlike an estimated rate, it allows for how little a few
+    occurrences say about the true rate.
+
+    >>> round(compute_chance_of_absence(failed=1, passed=99, passed_since=300), 2)
+    0.25
+    """
+    earlier = failed + passed
+    return math.exp(
+        _log_permutations(earlier, failed) - _log_permutations(earlier + passed_since, failed)
+    )
+
+
+def _log_permutations(total: int, chosen: int) -> float:
+    return math.lgamma(total + 1) - math.lgamma(total - chosen + 1)
+
+
+class _AcceptanceTracker:
+    """Tracks one signature of one plan file. `status` is None while the file does not list it."""
+
+    def __init__(self, file: str, signature: str) -> None:
+        self.status: AcceptanceStatus | None = None
+        self._file = file
+        self._signature = signature
+        self._failed: Counter[str] = Counter()  # Failing runs, by configuration.
+        self._passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
+        self._passed_since: Counter[str] = Counter()
+
+    def add_session(self, tally: PlanFileTally, retry_exit_codes: Sequence[int]) -> None:
+        has_occurred = self._signature in tally.failed
+        self._failed.update(tally.failed.get(self._signature, {}))
+        self._passed_since.update({config: tally.passed.get(config, 0) for config in self._failed})
+        if has_occurred:
+            self._passed += self._passed_since
+            self._passed_since.clear()
+
+        reason = tally.reasons.get(self._signature)
+        if reason is None:
+            self.status = None
+            return
+        previous = self.status
+        if previous is None or previous.reason != reason:
+            previous = AcceptanceStatus(self._file, self._signature, reason)
+        was_obsolete = previous.is_obsolete or tally.obsolete.get(self._signature) == reason
+        is_fixed = self._is_absence_significant() and not any(retry_exit_codes)
+        has_returned = was_obsolete and not is_fixed and (has_occurred or previous.has_returned)
+        self.status = AcceptanceStatus(
+            self._file, self._signature, reason, was_obsolete or is_fixed, has_returned
+        )
+
+    def _is_absence_significant(self) -> bool:
+        chance = math.prod(
+            compute_chance_of_absence(failed, self._passed[config], self._passed_since[config])
+            for config, failed in self._failed.items()
+        )
+        return chance < MAX_CHANCE_OF_ABSENCE

@@ -1,0 +1,138 @@
+"""Copy the results of several jobs into one results directory.
+
+The jobs may have started from copies of the same earlier results. What they share is counted once.
+Their directories are untrusted, so no link out of them is followed.
+"""
+
+from __future__ import annotations
+
+import filecmp
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
+from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.store import campaign_stats, failure_db
+from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.store.run_directory import (
+    PLAN_FILE,
+    format_directory_name,
+    safe_read_bytes,
+    safe_read_json,
+    write_atomic,
+)
+from weaklink.harness.store.triage import FAILURES_FILE, MAX_EXAMPLES, FailureRecord
+
+
+def copy_job_results(job_dir: Path, results_dir: Path) -> None:
+    """Add a job's runs, statistics and known failures to `results_dir`.
+
+    Raises:
+        UserError: If the job's results are damaged or have a newer format.
+        OSError: If a file cannot be copied.
+    """
+    renamed = _copy_runs(job_dir, results_dir)
+    for path in campaign_stats.load_tallies(job_dir):
+        ensure_inside(job_dir, path)
+        text = _rename_runs(safe_read_bytes(path).decode(errors="replace"), renamed)
+        write_atomic(_prepare_target(results_dir, path.relative_to(job_dir)), text)
+
+    if (job_dir / FAILURES_FILE).exists():
+        ensure_inside(job_dir, job_dir / FAILURES_FILE)
+        job_records = safe_read_json(job_dir / FAILURES_FILE, dict[str, FailureRecord])
+        with failure_db.edit_failures(results_dir) as records:
+            for signature, record in job_records.items():
+                for example in record.examples:
+                    example.plan = _rename_runs(example.plan, renamed)
+                records[signature] = _merge_records(records.get(signature, record), record)
+
+
+def copy_sweep_reports(job_dirs: Sequence[Path], results_dir: Path) -> None:
+    """Copy each sweep's report from the job that ran it.
+
+    A sweep replaces its previous report, of which the other jobs may have a copy. Artifacts have no
+    modification times, so the current report is the one that `results_dir` does not have yet.
+    """
+    changed = {}
+    for job_dir in job_dirs:
+        for path in _walk_files(job_dir / SWEEPS_DIRECTORY):
+            relative_path = path.relative_to(job_dir)
+            if not _have_same_content(path, results_dir / relative_path):
+                changed[relative_path] = path
+    for relative_path, path in changed.items():
+        shutil.copyfile(path, _prepare_target(results_dir, relative_path))
+
+
+def _copy_runs(job_dir: Path, results_dir: Path) -> dict[str, str]:
+    """Copy the run directories, and return the new relative path of each one that was renamed."""
+    renamed = {}
+    for run_dir in campaign_stats.list_run_directories(job_dir):
+        started = campaign_stats.parse_datetime(run_dir.name)
+        if started is None or not RUN_DIRECTORY_NAME.fullmatch(run_dir.name):
+            continue
+        plan = run_dir.parent.name
+        name = _choose_run_name(run_dir, started, results_dir / plan)
+        if name != run_dir.name:
+            renamed[f"{plan}/{run_dir.name}"] = f"{plan}/{name}"
+        for path in _walk_files(run_dir):
+            target = _prepare_target(results_dir, Path(plan, name, path.relative_to(run_dir)))
+            if not target.exists():
+                shutil.copyfile(path, target)
+    return renamed
+
+
+def _choose_run_name(run_dir: Path, started: datetime, plan_dir: Path) -> str:
+    """Return the run's name, or a later one if another job started a run in that millisecond."""
+    name = run_dir.name
+    while True:
+        other_plan = plan_dir / name / PLAN_FILE
+        if _have_same_content(run_dir / PLAN_FILE, other_plan):
+            return name
+        is_name_of_sibling = name != run_dir.name and run_dir.with_name(name).exists()
+        if not other_plan.exists() and not is_name_of_sibling:
+            return name
+        started += timedelta(milliseconds=1)
+        name = format_directory_name(started)
+
+
+def _rename_runs(text: str, renamed: Mapping[str, str]) -> str:
+    for old, new in renamed.items():
+        text = text.replace(old, new)
+    return text
+
+
+def _merge_records(merged: FailureRecord, added: FailureRecord) -> FailureRecord:
+    older, newer = sorted((merged, added), key=lambda record: record.last)
+    examples = {example.plan: example for example in newer.examples + older.examples}
+    return FailureRecord(
+        first=min(filter(None, (merged.first, added.first)), default=""),
+        last=newer.last,
+        count=max(merged.count, added.count),  # They may overlap. The tallies have exact counts.
+        system=newer.system,
+        link=merged.link or added.link,
+        examples=list(examples.values())[:MAX_EXAMPLES],
+    )
+
+
+def _walk_files(directory: Path) -> Iterator[Path]:
+    if directory.is_symlink():
+        return
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            path = Path(parent, name)
+            if path.is_file() and not path.is_symlink():
+                yield path
+
+
+def _have_same_content(first: Path, second: Path) -> bool:
+    return first.is_file() and second.is_file() and filecmp.cmp(first, second, shallow=False)
+
+
+def _prepare_target(results_dir: Path, relative_path: Path) -> Path:
+    target = results_dir / relative_path
+    ensure_inside(results_dir, target)
+    target.parent.mkdir(parents=True, exist_ok=True)
+    return target

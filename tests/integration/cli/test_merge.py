@@ -1,0 +1,189 @@
+"""A night passes only if all of its jobs and shards ran, and its page names those that did not."""
+
+from __future__ import annotations
+
+import shutil
+from itertools import combinations_with_replacement
+from pathlib import Path
+
+import pytest
+
+from tests.support.browser import Browser
+from tests.unit.harness.store.test_triage import LOST, STALE, write_campaign
+from weaklink.harness import report
+from weaklink.harness.cli.main import main
+from weaklink.harness.store.failure_db import load_failures, save_issue_link
+from weaklink.harness.store.triage import load_triage
+
+PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
+FAILING = ("--set", "expect={linearizable: invalid}")
+RESULTS = Path("results")
+PAGE = RESULTS / "index.html"
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    Path("a.yaml").write_text(PLAN)
+    Path("b.yaml").write_text(PLAN)
+
+
+def search(directory: str, *arguments: str, plan: str = "a.yaml") -> int:
+    one_run = ["--max-time", "1ms", "--seed", "0", "--jobs", "1"]
+    return main(["chaos", plan, *one_run, "--results-dir", directory, *arguments])
+
+
+@pytest.mark.parametrize(
+    "command",
+    [pytest.param("chaos --max-time 1ms", marks=pytest.mark.quick), "run --test-count 3"],
+)
+def test_missing_shards_are_named(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    arguments = [*command.split(), "a.yaml", "--seed", "0", "--jobs", "1", "--shard"]
+    assert main([*arguments, "3/3"]) == 0
+    assert "Shards 1 and 2" in PAGE.read_text()
+    assert main(["github"]) == 2
+    assert "Shards 1 and 2" in capsys.readouterr().out
+    for shard in ("1/3", "2/3"):
+        assert main([*arguments, shard]) == 0
+    assert "Shard" not in PAGE.read_text()
+    assert main(["github"]) == 0
+
+
+@pytest.mark.parametrize(
+    "other", ["b.yaml --shard 2/2", "--shard 2/3", "--set rate=30 --shard 2/2"]
+)
+def test_shard_of_another_command_does_not_count(other: str) -> None:
+    assert search("one", "--shard", "1/2") == 0
+    assert search("two", *other.split()) == 0
+    assert main(["merge", "one", "two"]) == 2
+
+
+@pytest.mark.parametrize("run_ids", [("1", "2"), ("", "")])
+def test_shard_of_the_last_night_does_not_count(
+    run_ids: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("GITHUB_RUN_ID", run_ids[0])
+    search("one", "--shard", "1/2")
+    search("two", "--shard", "2/2")
+    assert main(["merge", "one", "two"]) == 0
+    monkeypatch.setenv("GITHUB_RUN_ID", run_ids[1])
+    search("two", "--shard", "2/2")
+    assert main(["merge", "two"]) == 2
+    assert "Shard 1" in PAGE.read_text()
+
+
+def test_verdict_on_every_pair_of_job_outcomes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_RUN_ID", "1")
+    assert search("yesterday", *FAILING) == 1
+    assert main(["merge", "yesterday", "--results-dir", "cache"]) == 1
+
+    monkeypatch.setenv("GITHUB_RUN_ID", "2")
+    for job in ("failed", "passed", "skipped", "crashed", "damaged"):
+        shutil.copytree("cache", job)
+    assert search("failed", *FAILING) == 1
+    for job in ("passed", "crashed", "damaged"):
+        assert search(job) == 0
+    assert search("crashed", plan="missing.yaml") == 254
+    Path("damaged/sessions/torn.json").write_text('{"started": "20')
+
+    incomplete = {"skipped", "crashed", "damaged", "absent"}
+    for jobs in combinations_with_replacement(["passed", "failed", *sorted(incomplete)], 2):
+        shutil.copytree("cache", RESULTS)
+        missing = incomplete.intersection(jobs)
+        completeness_code = 2 if missing else 0
+        assert main(["merge", *jobs]) == (1 if "failed" in jobs else completeness_code), jobs
+        assert main(["github"]) == completeness_code, jobs
+        page = report.write_results_index(RESULTS).read_text()
+        assert {job for job in jobs if f"The job {job}" in page} == missing
+        shutil.rmtree(RESULTS)
+
+
+def test_second_attempt_completes_the_night(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_RUN_ID", "1")
+    search("one", "--shard", "1/2")
+    assert main(["merge", "one", "two"]) == 2
+    monkeypatch.setenv("GITHUB_RUN_ATTEMPT", "2")
+    shutil.copytree(RESULTS, "two")
+    assert main(["merge", "one", "two"]) == 2
+    search("two", "--shard", "2/2")
+    assert main(["merge", "one", "two"]) == 0
+    assert [session.runs for session in load_triage(RESULTS).sessions] == [2]
+
+    monkeypatch.setenv("GITHUB_RUN_ID", "2")
+    assert main(["github"]) == 2
+
+
+def test_result_from_the_ci_system_counts() -> None:
+    search("one")
+    exit_codes = {"x=success": 0, "x=failure": 1, "x=cancelled": 2, "x=": 2, "x": 254}
+    for result, exit_code in exit_codes.items():
+        assert main(["merge", "one", "--job-result", result]) == exit_code
+
+
+def test_gap_is_not_hidden_by_a_job_that_accepts_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_RUN_ID", "1")
+    assert search("one", "b.yaml") == 2
+    assert search("two", "b.yaml", "--accept-gap", "plans-not-run") == 0
+    assert main(["merge", "one", "two"]) == 2
+
+
+def test_examples_and_issue_links_of_all_jobs_are_kept() -> None:
+    search("one", *FAILING)
+    search("two", *FAILING, plan="b.yaml")
+    (signature,) = load_failures(Path("one"))
+    save_issue_link(Path("one"), signature, "#7")
+    assert main(["merge", "one", "two"]) == 1
+    record = load_failures(RESULTS)[signature]
+    assert record.link == "#7"
+    assert [(RESULTS / example.plan).is_file() for example in record.examples] == [True, True]
+
+
+def test_runs_that_started_in_the_same_millisecond_stay_apart() -> None:
+    for job, failure in (("one", LOST), ("two", STALE)):
+        write_campaign(Path(job), 0, {"a": {failure: 1}}, name=job)
+        (plan,) = Path(job).glob("a/*/plan.yaml")
+        plan.write_text(failure)
+    for _ in range(2):
+        assert main(["merge", "one", "two"]) == 1
+        triage = load_triage(RESULTS)
+        assert len(triage.runs) == len(triage.groups) == 2
+        for group in triage.groups:
+            assert group.run_dir and (group.run_dir / "plan.yaml").read_text() == group.signature
+
+
+def test_sweep_report_comes_from_the_job_that_changed_it_and_links_are_ignored() -> None:
+    for directory, text in (("results", "old"), ("one", "new"), ("two", "old")):
+        Path(directory, "sweeps/a").mkdir(parents=True)
+        Path(directory, "sweeps/a/sweep.json").write_text(text)
+    Path("one/sweeps/a/private").symlink_to(Path("a.yaml").resolve())
+    main(["merge", "one", "two"])
+    assert [path.read_text() for path in RESULTS.glob("sweeps/a/*")] == ["new"]
+
+
+def test_plans_that_are_unknown_with_the_same_code_have_two_entries() -> None:
+    Path("a.yaml").write_text(PLAN + "nemesis: [{fault: kill, at: 1s}]")
+    Path("b.yaml").write_text(PLAN + "nemesis: [{fault: kill, at: 1500ms}]")
+    for job, plan in (("one", "a.yaml"), ("two", "b.yaml")):
+        assert search(job, "--time-limit", "900ms", plan=plan) == 2
+    assert main(["merge", "one", "two"]) == 2
+    assert len(load_triage(RESULTS).groups) == 2
+
+
+@pytest.mark.live
+def test_campaign_saves_a_simulated_example_after_a_live_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("weaklink.harness.search.chaos.count", lambda: range(2))
+    monkeypatch.setattr("weaklink.harness.search.campaign.SHRINK_TIME_FRACTION", -1)
+    Path("a.yaml").write_text(PLAN + "driver: live")
+    assert search("results", "b.yaml", *FAILING, "--max-time", "1h") == 1
+    (group,) = load_triage(RESULTS).groups
+    assert group.run_dir and group.run_dir.parent.name == "b"
+
+
+def test_page_of_an_incomplete_night_is_readable(browser: Browser) -> None:
+    search("one", "--shard", "1/3")
+    assert main(["merge", "one", "<b>two", "--job-result", "lint=failure"]) == 1
+    assert "<b>two" not in PAGE.read_text()
+    assert browser.find_problems(PAGE.resolve()) == []
