@@ -400,7 +400,9 @@ class SessionLink:
 
     def _on_watch_notification(self, event: WatchNotification) -> None:
         """Record a watch event in the history, and forget the one-time watches that it fired."""
-        self.last_seen_zxid = max(self.last_seen_zxid, event.zxid)
+        # Other events with this zxid may follow and be lost. The next server derives those from
+        # `last_seen_zxid`, so only a reply, which follows all of them, may advance it.
+        self.min_zxid = max(self.min_zxid, event.zxid)
         for kind in WATCHES_BY_EVENT[event.kind]:
             self._watches.pop((kind, event.path), None)
         line = observation(

@@ -255,9 +255,10 @@ class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
         session: The session to move, or "" to open a new one.
         connection_id: The number of this connection attempt.
         timeout_ms: The session timeout.
-        last_seen_zxid: The highest zxid in any reply or notification that the client received.
-        min_zxid: The zxid that the server must have applied: the higher of `last_seen_zxid` and
-            that of the last ConnectResponse.
+        last_seen_zxid: The highest zxid in any reply that the client received. The client has all
+            watch events up to it.
+        min_zxid: The zxid that the server must have applied: the highest in any reply, watch event
+            or ConnectResponse.
         next_seq: The first request that has not been answered.
         watches: The watches that have not fired yet.
         is_third_party: Whether the client expects Apache ZooKeeper, which closes the connection

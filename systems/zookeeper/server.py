@@ -87,8 +87,8 @@ class ClientConnection:
     """The server's side of a session: the ordered request queue and the stream to the client.
 
     The server takes requests from `queue`, and adds replies with `append_to_stream`. `next_seq` is
-    the next request expected; later ones are buffered. `max_zxid` is the highest zxid that any
-    server has sent to this session.
+    the next request expected; later ones are buffered. `max_zxid` is at least the zxid of every
+    reply that this session has received.
     """
 
     def __init__(
@@ -467,7 +467,7 @@ class ZooKeeperServer(ReplicatedService):
     ) -> None:
         """Restore a watch for a client that has just reconnected.
 
-        `last_seen_zxid` is the last transaction that the client has seen. If the watched znode has
+        `last_seen_zxid` is the highest zxid in a reply to the client. If the watched znode has
         changed since then, notify the client at once. Otherwise register the watch on this server.
         """
         event_kind = find_missed_event(

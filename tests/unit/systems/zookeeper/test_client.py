@@ -461,7 +461,9 @@ def test_unfired_watches_move_with_the_session() -> None:
     client.deliver_item(WatchNotification("changed", "/a", 9))
     client.invoke(READ).advance(600)
     assert client.last_sent(ConnectRequest).watches == (("exist", "/b"), ("child", "/c"))
-    assert client.last_sent(ConnectRequest).last_seen_zxid == 9
+    # The write at zxid 9 may have fired those too, so the next server looks for changes after 8.
+    assert client.last_sent(ConnectRequest).last_seen_zxid == 8
+    assert client.last_sent(ConnectRequest).min_zxid == 9
 
 
 def test_failed_query_registers_no_watch() -> None:
