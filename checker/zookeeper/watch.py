@@ -155,12 +155,13 @@ class ZooKeeperWatchChecker:
         self.expected_count = 0
         # By session, the reads that set a watch.
         self.registered: dict[str, list[ZooKeeperCall]] = defaultdict(list)
-        self.maybe_registered: set[tuple[str | None, str | None]] = set()  # `(session, path)`
+        # The reads that may have set a watch. A read without a reply may name no session.
+        self.maybe_registered: dict[WatchTarget, list[ZooKeeperCall]] = defaultdict(list)
         for req in (req for req in index.requests if req.sets_watch):
             if req.is_ok and req.position is not None and req.session is not None:
                 self.registered[req.session].append(req)
             elif not (req.is_failed and req.code in NO_WATCH_ERRORS):
-                self.maybe_registered.add((req.session, req.path))
+                self.maybe_registered[_watch_target(req)].append(req)
 
     def check(self, close_zxids: Mapping[str, int]) -> Iterator[Violation]:
         """Yield violations for watch events that were wrong, late, reordered or missing.
@@ -197,6 +198,8 @@ class _SessionWatchChecker:
         self._reply_lines = [req.completion_line for req in self._replies]
         self._newest_replies = running_max(self._replies, call_zxid)
         self._last_fired: dict[WatchTarget, int] = {}  # The zxid of the last event.
+        self._reads = [req for req in self._replies if req.kind == READ]
+        self._used_uncertain_watches: set[int] = set()  # By the line of the invocation.
 
     def check_delivered_events(self, close_zxid: int | None) -> Iterator[Violation]:
         """Yield violations for watch events that are wrong, unrequested, out of order or late.
@@ -259,11 +262,7 @@ class _SessionWatchChecker:
         )
         if event.type in happened or not self._log.has_prefix_through(position):
             return None
-        # After a session moves, its new server fires missed watches from the current tree.
-        matches_state = event.type == CHILD or (data.last_through(position)[1] == DELETED) == (
-            event.type == DELETED
-        )
-        if matches_state and self._changed_server(-1, event.line, event.node):
+        if self._is_missed_change(event):
             return None
         if happened:
             return self._explain_bad_event(
@@ -272,6 +271,38 @@ class _SessionWatchChecker:
         return self._explain_bad_event(
             EVENT_WITHOUT_CHANGE, event, ", though no such change happened at that zxid"
         )
+
+    def _is_missed_change(self, event: DeliveredWatchEvent) -> bool:
+        """Return whether an event reports an earlier change, which its session missed in a move.
+
+        The new server derives such events from its current tree, before it answers any read.
+        """
+        read = self._last_read_before(event.line)
+        if not self._changed_server(read.completion_line if read else -1, event.line, event.node):
+            return False
+        kinds = CHILD_EVENTS if event.type == CHILD else DATA_EVENTS
+        zxid, last_change = self._tree.changes_for(event.path, kinds).last_through(event.position)
+        if zxid <= call_zxid(read):
+            return False
+        return event.type == CHILD or (last_change == DELETED) == (event.type == DELETED)
+
+    def _last_read_before(self, line: int) -> ZooKeeperCall | None:
+        count = bisect_left(self._reads, line, key=lambda req: req.completion_line)
+        return self._reads[count - 1] if count else None
+
+    def _use_uncertain_watch(self, event: DeliveredWatchEvent) -> bool:
+        """Attribute `event` to an earlier read that may have set a watch, if one is left."""
+        for target in event.targets:
+            for read in self._parent.maybe_registered.get(target, ()):
+                if (
+                    read.session in (None, self._name)
+                    and read.invoke_line < event.line
+                    and read.invoke_line not in self._used_uncertain_watches
+                ):
+                    if event.type != DELETED:  # A deletion may have fired the other kind of watch.
+                        self._used_uncertain_watches.add(read.invoke_line)
+                    return True
+        return False
 
     def _check_event_requested(self, event: DeliveredWatchEvent) -> Violation | None:
         """Return a violation if the session received `event` without a watch for it.
@@ -287,9 +318,8 @@ class _SessionWatchChecker:
             ):
                 self._last_fired[target] = event.position
                 return None
-        maybe_set = {(self._name, event.path), (None, event.path)} & self._parent.maybe_registered
         # Recipes set watches that the history does not show.
-        if maybe_set or self._parent.index.foreign_ops:
+        if self._use_uncertain_watch(event) or self._parent.index.foreign_ops:
             return None
         if earlier := self._watches_set_before(event):
             detail = (
@@ -359,8 +389,9 @@ class _SessionWatchChecker:
         reply at or after the zxid of the creation.
         """
         existed = watch.f != "exists" or watch.result is not None
+        last_read = self._last_read_before(reply.completion_line) or watch
         if existed or not self._changed_server(
-            watch.completion_line, reply.completion_line, watch.node
+            last_read.completion_line, reply.completion_line, last_read.node
         ):
             return False
         i = bisect_left(self._reply_lines, reply.completion_line)
