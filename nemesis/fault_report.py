@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import (
     Action,
     ActionResult,
@@ -59,6 +60,7 @@ def complete_start(
     evidence: Mapping[str, Any] | None = None,
     blocked: Mapping[NodeId, Sequence[NodeId]] | None = None,
     groups: Sequence[tuple[NodeId, ...]] = (),
+    max_link_delay: Nanos | None = None,
 ) -> Op:
     """Return the history record that reports the result of `op`, which starts a fault.
 
@@ -74,6 +76,7 @@ def complete_start(
         evidence: Counts that show the fault's effect. The default is the sum over `results`.
         blocked: Maps each node to the nodes whose messages it drops.
         groups: The nodes of each group, for a partition with `groups`.
+        max_link_delay: See `FaultReport`.
     """
     applied = any(result.applied for result in results)
     reasons = dict.fromkeys(result.reason for result in results if result.reason)
@@ -92,6 +95,7 @@ def complete_start(
             reason="; ".join(reasons),
             blocked={node: tuple(blocked[node]) for node in sorted(blocked) if blocked[node]},
             groups=tuple(groups),
+            max_link_delay=max_link_delay,
             evidence=dict(evidence),
         )
     else:

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from weaklink.harness.base.durations import MS, format_duration
+from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.grudges import Grudge, describe_grudge, find_two_sides, split_grudge
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Probability
 from weaklink.harness.base.suggestions import find_suggestion
@@ -106,7 +106,18 @@ class LinkNemesis:
             skip_reason=self._skip_reason,
             blocked=self._blocked,
             groups=self._groups,
+            max_link_delay=_find_max_link_delay(actions),
         )
+
+
+def _find_max_link_delay(actions: Sequence[Action]) -> Nanos | None:
+    """Return the longest delay that a fault adds between nodes, or None if there is no bound."""
+    match actions:
+        case [DropLinks() | ShapeLinks() as fault] if all(CLIENTS in link for link in fault.links):
+            return 0
+        case [ShapeLinks() as shape] if not shape.loss and not shape.reorder:
+            return shape.delay + shape.jitter
+    return None
 
 
 def _explain_no_links(spec: Any, view: ClusterView) -> str:

@@ -29,7 +29,6 @@ from weaklink.checker.base.op_queries import (
     call_zxid,
     count_sorted,
     group_by,
-    index_first_at_least,
     index_max_before,
     running_max,
 )
@@ -54,6 +53,7 @@ from weaklink.checker.zookeeper.request import (
     last_completion_line,
     prepare_for_plot,
 )
+from weaklink.checker.zookeeper.session_expiry import find_early_expirations
 from weaklink.checker.zookeeper.tree_model import ReplayTree
 from weaklink.checker.zookeeper.watch import ZooKeeperWatchChecker
 from weaklink.checker.zookeeper.write_matching import (
@@ -61,8 +61,7 @@ from weaklink.checker.zookeeper.write_matching import (
     check_log_consistency,
     check_writes_against_log,
 )
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
-from weaklink.harness.base.durations import MS, format_duration
+from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import (
     CheckBudget,
@@ -119,12 +118,6 @@ STALE_READ_AFTER_SYNC = ConsistencyRule(
     "stale after sync",
     "a client read stale data after a sync",
     "Z5",
-)
-SESSION_EXPIRED_EARLY = ConsistencyRule(
-    FindingCode.SESSION_EXPIRED_EARLY,
-    "session ended early",
-    "a session expired before its timeout",
-    "Z9",
 )
 
 
@@ -525,74 +518,3 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
     return Violation(
         rule, message, req, (newest,), edges, last_completion_line(req, newest), fields=fields
     )
-
-
-def find_early_expirations(
-    index: ZooKeeperHistoryIndex, close_zxids: Mapping[str, int]
-) -> Iterator[Violation]:
-    """Yield a violation for each ZooKeeper session that expired before its timeout.
-
-    This is part of rule Z9: a session expires only if the service has not heard from its client for
-    the whole timeout.
-
-    The timeout is measured from the invocation of the session's last applied write. The leader that
-    logged the write heard from the client after that time, and a new leader restarts every
-    session's timeout. A read proves nothing, because a partitioned node still serves reads.
-
-    The time of the expiration is bounded by the first reply whose zxid is at or after the session's
-    end.
-
-    A clock fault excuses an early expiration, because the leader measures time by its own clock.
-
-    Args:
-        index: The history's requests and log. The log has each session's timeout, and whether the
-            session expired or was closed.
-        close_zxids: The zxid at which each session ended.
-    """
-    log = index.log
-    with_zxid = index.with_zxid
-    expired = {
-        session: zxid
-        for session, zxid in close_zxids.items()
-        if (end := log.entry_at(zxid)) and end.expired is True
-    }
-    if not expired or not log.timeouts_ms:
-        return
-
-    first_reply = index_first_at_least(with_zxid, call_zxid)
-    clock_faults = [fault for fault in find_fault_intervals(index.history) if fault.kind == "clock"]
-    applied = (
-        req
-        for req in with_zxid
-        if req.kind == WRITE and call_zxid(req) < expired.get(req.session or "", 0)
-    )
-    for session, writes in group_by(applied, lambda req: req.session or "").items():
-        write = max(writes, key=lambda req: req.call_time)
-        timeout_ms = log.timeouts_ms.get(session)
-        reply = first_reply(expired[session])
-        if (
-            timeout_ms is None
-            or reply is None
-            or reply.return_time >= write.call_time + timeout_ms * MS
-        ):
-            continue
-        if any(
-            jump.start < reply.return_time and write.call_time < jump.end for jump in clock_faults
-        ):
-            continue
-
-        message = (
-            f"session {session} expired before its timeout of {format_duration(timeout_ms * MS)}: "
-            f"it had expired (at zxid {format_zxid(expired[session])}) by the time "
-            f"{format_request_origin(reply)} was answered from zxid "
-            f"{format_zxid(reply.position)}, only "
-            f"{format_duration(reply.return_time - write.call_time)} after the session had sent "
-            f"{format_request_origin(write)}, which was applied"
-        )
-        yield Violation(
-            SESSION_EXPIRED_EARLY,
-            message,
-            reply,
-            (write,),
-            notes=log.format_entries(expired[session]),
-        )

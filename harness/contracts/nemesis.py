@@ -603,6 +603,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         evidence: The combined evidence of the actions.
         blocked: For a partition that does not have two sides, maps each node to the nodes from
             which it receives nothing.
+        max_link_delay: For a network fault that neither loses nor reorders messages between nodes,
+            the longest delay that it adds to them, in nanoseconds.
         remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
         delay: How long the operation waited, in nanoseconds.
         delayed_by: The package that it last waited for, or else `KILL_POINT`.
@@ -617,6 +619,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     reason: str = ""
     evidence: dict[str, Any] = {}
     blocked: dict[NodeId, tuple[NodeId, ...]] = {}
+    max_link_delay: Nanos | None = None
     remaining: tuple[NodeId, ...] = ()
     delay: Nanos = 0
     delayed_by: str = ""

@@ -31,6 +31,21 @@ def test_delay_covers_all_links_of_target_in_both_directions():
     assert (action.delay, action.jitter, action.loss) == (50 * MS, 10 * MS, 0)
 
 
+@pytest.mark.parametrize(
+    ("effects", "source", "expected"),
+    [
+        (DELAY_SHAPE, "n2", 60 * MS),
+        ({"duplicate": 1}, "n2", 0),
+        ({**DELAY_SHAPE, "loss": 0.1}, "n2", None),
+        ({"reorder": 0.1}, "n2", None),
+        ({**DELAY_SHAPE, "loss": 0.1}, CLIENTS, 0),
+    ],
+)
+def test_report_bounds_the_delay_between_nodes_only_if_messages_arrive(effects, source, expected):
+    fault = PacketNemesis(effects, links=[(source, "n1")])
+    assert FakeFaultCluster(3).inject_fault(fault, "start-packet").max_link_delay == expected
+
+
 def test_client_links_can_be_excluded():
     action = start_packet_fault(
         PacketNemesis(DELAY_SHAPE, clients=False), ["n1"], FakeFaultCluster(3)
