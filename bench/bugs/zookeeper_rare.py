@@ -13,13 +13,22 @@ from bench.bugs.raft import patch_raft
 from bench.bugs.raft_rare import ReusesTokens
 from bench.bugs.zookeeper import patch_client_link
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import fail
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import position_to_index
 from weaklink.systems.zookeeper.client import SessionLink, ZkSessionClient
-from weaklink.systems.zookeeper.message import ConnectRequest, ForwardedWrite, SessionTxn
+from weaklink.systems.zookeeper.message import (
+    ConnectRequest,
+    ForwardedWrite,
+    SessionPing,
+    SessionTxn,
+    TouchSessions,
+    WatchNotification,
+)
 from weaklink.systems.zookeeper.server import LeaderSessionTracker, ZooKeeperServer
 from weaklink.systems.zookeeper.state_machine import (
     AppliedWrite,
@@ -171,6 +180,31 @@ class RepeatsReads(SessionLink):
         return
 
 
+class TrustsFirstEvent(SessionLink):
+    """Assumes after one watch event that it has received all events with that zxid."""
+
+    def _on_watch_notification(self, event: WatchNotification) -> None:
+        super()._on_watch_notification(event)
+        self.last_seen_zxid = max(self.last_seen_zxid, event.zxid)
+
+
+class ReportsOnlyPings(ZooKeeperServer):
+    """As a follower, reports only the sessions that have pinged. A busy client never pings."""
+
+    _pinged: frozenset[str] = frozenset()
+
+    def _on_ping(self, source: NodeId, ping: SessionPing) -> None:
+        self._pinged |= {ping.session}
+        super()._on_ping(source, ping)
+
+    def send(self, to: NodeId, message: Message) -> None:
+        if isinstance(message, TouchSessions):
+            sessions = tuple(session for session in message.sessions if session in self._pinged)
+            message = TouchSessions(sessions, message.sent_at)
+            self._pinged = frozenset()
+        super().send(to, message)
+
+
 VARIANTS: dict[str, SeededVariant] = {
     "half-is-enough": rare_bug(
         "half of the servers count as a majority",
@@ -226,6 +260,16 @@ VARIANTS: dict[str, SeededVariant] = {
     "read-repeated-after-move": rare_bug(
         "a read is resent to the session's next server, and sees a later write of the session",
         patch_client_link(RepeatsReads),
+        caught_by="zookeeper",
+    ),
+    "second-event-lost": rare_bug(
+        "a session that moves between two watch events of one write never gets the second",
+        patch_client_link(TrustsFirstEvent),
+        caught_by="zookeeper",
+    ),
+    "readers-not-reported": rare_bug(
+        "followers do not report a session that only reads, so it expires",
+        patch_node(ReportsOnlyPings),
         caught_by="zookeeper",
     ),
 }

@@ -27,6 +27,10 @@ from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
+from weaklink.harness.search.random_plans.busy_sessions import (
+    make_sessions_busy,
+    supports_busy_sessions,
+)
 from weaklink.harness.search.random_plans.cluster_config import (
     ensure_lock_contention,
     randomize_config,
@@ -34,7 +38,11 @@ from weaklink.harness.search.random_plans.cluster_config import (
 )
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
-from weaklink.harness.search.random_plans.run_size import choose_run_size, extend_for_liveness
+from weaklink.harness.search.random_plans.run_size import (
+    LONG_RUN_MAX_EVENTS,
+    choose_run_size,
+    extend_for_liveness,
+)
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults, is_reusable
 
 
@@ -48,6 +56,7 @@ class FuzzStrategy(Enum):
     FOLLOW_UP = auto()  # Inject a second fault while the cluster reacts to the first.
     CHURN = auto()  # Repeat several faults about as fast as the cluster recovers.
     COMBINATION = auto()  # Repeat a random subset of all the faults that the system tolerates.
+    BUSY_SESSIONS = auto()  # Disturb only the links of a few busy ZooKeeper clients.
 
 
 PROCESS_STRATEGY_WEIGHTS = {
@@ -63,6 +72,7 @@ SIM_STRATEGY_WEIGHTS = {
     FuzzStrategy.CHURN: 10,
     FuzzStrategy.COMBINATION: 3,
 }
+BUSY_SESSIONS_WEIGHT = 5  # In addition, where that strategy applies.
 # The fraction of simulated runs that end with one long fault, during which progress is required.
 LIVENESS_PHASE_PROBABILITY = 0.1
 # Each base plan gets KEEP_BASE once in this many rounds.
@@ -152,6 +162,9 @@ def generate_plan(
 
     round_number, position = divmod(seed, len(plans))
     strategy = _choose_strategy(base, current, round_number + position, rng)
+    if strategy is FuzzStrategy.BUSY_SESSIONS:
+        sim_options = {**RESEED_OPTIONS, "max_events": LONG_RUN_MAX_EVENTS, **plan.driver_options}
+        return make_sessions_busy(current.with_changes(driver_options=sim_options), rng).plan
     if strategy is not FuzzStrategy.KEEP_BASE:
         is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
         current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
@@ -206,6 +219,8 @@ def _choose_strategy(base: Plan, current: ResolvedPlan, turn: int, rng: Random) 
     if turn % (KEEP_BASE_PERIOD if needs_base else SIM_KEEP_BASE_PERIOD) == 0:
         return FuzzStrategy.KEEP_BASE
     weights = SIM_STRATEGY_WEIGHTS if is_sim else PROCESS_STRATEGY_WEIGHTS
+    if supports_busy_sessions(current):
+        weights = {**weights, FuzzStrategy.BUSY_SESSIONS: BUSY_SESSIONS_WEIGHT}
     return rng.choice(list(Counter(weights).elements()))
 
 

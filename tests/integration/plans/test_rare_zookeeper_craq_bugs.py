@@ -8,9 +8,11 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from bench.bugs.search import run_trial
+from bench.bugs.search import inject_bug, run_trial
 from weaklink.harness.contracts.system import NullInvariantChecker
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
+from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems.craq.system import Craq
 from weaklink.systems.zookeeper.system import BundledZooKeeper
 
@@ -62,6 +64,13 @@ REPRODUCERS = {
         concurrency: 24
         rate: 300
         time_limit: 2s
+    """,
+    "readers-not-reported": """
+        system: {name: zookeeper, session_timeout: 1s}
+        workload: {name: tree, read_ratio: 0.99, syncs: 0, closes: 0, multis: 0,
+                   random_node_ratio: 0}
+        concurrency: 3
+        time_limit: 10s
     """,
     "lease-ends-at-tick": """
         system: {name: craq, managers: 1, ensemble: 0, heartbeat: 300ms, lease: 610ms,
@@ -120,3 +129,16 @@ def test_rare_bug_is_detected_black_box_while_correct_system_passes(
     assert seed is not None, "no seed exposes the bug"
     correct = run_trial(load_plan(settings), seed, 0, 0)
     assert (correct.message, correct.unknown) == ("", False)
+
+
+@pytest.mark.parametrize("bug", ["second-event-lost", "readers-not-reported"])
+def test_generated_plans_with_busy_sessions_expose_the_bug(bug: str) -> None:
+    base = load_plan(find_bundled_plan("zookeeper-watches"))
+    plans = (generate_plan([base], seed) for seed in range(100))
+    for plan in (plan for plan in plans if plan.workload.options["watches"] == 1):
+        buggy = inject_bug(plan, "system", bug, {})
+        if run_trial(buggy, plan.seed, 0, 0).failed_check == "zookeeper":
+            correct = run_trial(plan, plan.seed, 0, 0)
+            assert (correct.message, correct.unknown) == ("", False)
+            return
+    pytest.fail("no generated plan exposes the bug")
