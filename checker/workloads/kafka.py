@@ -190,7 +190,7 @@ def _make_anomaly(
 ) -> KafkaAnomaly:
     """Build an anomaly with Jepsen's `name` and `detail`. The last of `txns` is the culprit."""
     *others, culprit = calls = [txn.call for txn in txns]
-    edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds or ["process"]))
+    edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds))
     headline = next(message for part, message in HEADLINES.items() if part in name)
     rule = ConsistencyRule(FindingCode.KAFKA_ANOMALY, name, headline)
     fields = {"anomaly": name}
@@ -304,17 +304,18 @@ class KafkaLogIndex:
                 for message in _list_messages(txn.polled):
                     self.first_readers.setdefault(message, txn)
 
-        seen: dict[str, dict[int, dict[Hashable, None]]] = defaultdict(dict)
+        # By log, offset and value: the first transaction that reported the value at that offset.
+        self.reporters: dict[str, dict[int, dict[Hashable, KafkaTxn]]] = defaultdict(dict)
         for txn in txns:
             sent = txn.sent if self.is_committed(txn) else {}
             for key, records in (*txn.polled.items(), *sent.items()):
                 for offset, value in records:
                     if offset is not None:
-                        seen[key].setdefault(offset, {})[value] = None
+                        self.reporters[key].setdefault(offset, {}).setdefault(value, txn)
 
         self.entries = {
             key: [(offset, list(log[offset])) for offset in sorted(log)]
-            for key, log in seen.items()
+            for key, log in self.reporters.items()
         }
         self.indexes: dict[str, dict[Hashable, list[int]]] = defaultdict(dict)
         self.position: dict[LogMessage, int] = {}  # The last index where it is the first value.
@@ -353,7 +354,7 @@ def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
         for index, (offset, values) in enumerate(log):
             if len(values) > 1:
                 text = f"offset {offset} of log {key} has {' and '.join(map(str, values[:3]))}"
-                txns = _find_reporting_txns(logs, key, values[:2])
+                txns = _find_reporting_txns(logs, key, [(offset, value) for value in values[:2]])
                 detail = {
                     "key": key,
                     "offset": offset,
@@ -364,14 +365,11 @@ def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 
 
 def _find_reporting_txns(
-    logs: KafkaLogIndex, key: str, values: Iterable[Hashable]
+    logs: KafkaLogIndex, key: str, records: Iterable[tuple[int, Hashable]]
 ) -> list[KafkaTxn]:
-    """Return a transaction that sent or polled each of `values`, without duplicates."""
-    candidates = [
-        logs.writers.get((key, value)) or logs.first_readers.get((key, value)) for value in values
-    ]
-    distinct = dict.fromkeys(filter(None, candidates))
-    return list(distinct) or [txn for txn in logs.txns if key in txn.polled][:1]
+    """Return a transaction that reported each `(offset, value)` of a log, in invocation order."""
+    txns = {logs.reporters[key][offset][value] for offset, value in records}
+    return sorted(txns, key=lambda txn: txn.call.invoke.index)
 
 
 def _find_duplicates(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -385,9 +383,8 @@ def _find_duplicates(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                     f"{' and '.join(map(str, offsets[:3]))}"
                 )
                 detail = {"key": key, "value": value, "count": len(offsets), "offsets": offsets}
-                yield _make_anomaly(
-                    "duplicate", _find_reporting_txns(logs, key, [value]), text, detail
-                )
+                txns = _find_reporting_txns(logs, key, [(offset, value) for offset in offsets[:2]])
+                yield _make_anomaly("duplicate", txns, text, detail)
 
 
 def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -482,7 +479,7 @@ def _check_consecutive(
             if next_position < position
             else ", which is the same message"
         )
-        yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail)
+        yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail, "process")
     else:
         skipped = [
             values[0]
@@ -493,7 +490,9 @@ def _check_consecutive(
         text += (
             f", skipping {formatting.format_value(skipped[0])}, which is between them in the log"
         )
-        yield _make_anomaly(f"{prefix}{f}-skip", txns, text, detail | {"skipped": skipped})
+        yield _make_anomaly(
+            f"{prefix}{f}-skip", txns, text, detail | {"skipped": skipped}, "process"
+        )
 
 
 def _check_order_across_txns(

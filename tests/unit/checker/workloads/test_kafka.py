@@ -223,3 +223,11 @@ def test_correct_logs_are_valid_and_lost_message_is_detected(seeds: Seeds) -> No
         message = next(row[3][0][2][1] for row in rows if row[1:3] == ("ok", "send"))
         lost = check_rows(*(_drop_message(row, message) for row in rows))
         assert (lost.verdict, lost.data["error-types"]) == ("invalid", ["lost-write", "unseen"])
+
+
+@pytest.mark.parametrize(
+    ("name", "processes"), [("inconsistent-offsets", [0, 2]), ("duplicate", [1, 2])]
+)
+def test_offset_anomaly_shows_the_operations_that_disagree(name: str, processes: list[int]) -> None:
+    result = check_rows(*send(0, (0, "a")), *send(1, (1, "b")), *poll(2, x((0, "b"))))
+    assert [op["process"] for op in result.data[name]["errs"][0]["ops"]] == processes
