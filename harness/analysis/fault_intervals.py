@@ -10,7 +10,11 @@ from typing import Any
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.imported_faults import describe_imported_value, infer_fault_kind
+from weaklink.harness.analysis.imported_faults import (
+    describe_imported_value,
+    infer_fault_kinds,
+    pair_other_faults,
+)
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.nemesis import (
     CUSTOM_FAULT,
@@ -207,8 +211,12 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
     """
     events = nemesis_events(history)
     kinds = {event.f: find_fault_kind(event.f) for event in events}
+    other_events = []
     if for_display and not any(event.state or event.package for event in events):
-        kinds = {f: infer_fault_kind(f, kinds.keys()) for f in kinds}
+        if all(first.f != second.f for first, second in pairwise(history.faults)):
+            events = [_make_event(op, None) for op in history.faults]  # One entry per operation.
+        kinds = infer_fault_kinds([event.f for event in events])
+        other_events = [event for event in events if kinds[event.f] is None]
 
     active: dict[tuple[FaultKind, str], list[NemesisEvent]] = {}
     faults: list[FaultInterval] = []
@@ -244,7 +252,21 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
         for (kind, _), starts in active.items()
         for start in starts
     ]
+    faults += _make_other_intervals(other_events, history_end)
     return sorted(faults, key=lambda fault: (fault.start, fault.kind, fault.package, fault.end))
+
+
+def _make_other_intervals(events: list[NemesisEvent], history_end: Nanos) -> list[FaultInterval]:
+    """Return the intervals of another tool's nemesis operations that follow no convention."""
+    intervals = []
+    for first, last in pair_other_faults([event.f for event in events]):
+        event = events[first]
+        end = history_end if last is None else events[last].completed_at or events[last].invoked_at
+        interval = _make_fault_interval(event, FaultKind(event.f, (), ()), end, last is not None)
+        if first == last:
+            interval = replace(interval, start=event.invoked_at)
+        intervals.append(interval)
+    return intervals
 
 
 def _make_unhealed_interval(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,8 @@ from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
 from weaklink.harness.report.plots.panels import list_fault_bands
 from weaklink.harness.store.history_loader import load
 
@@ -19,20 +22,40 @@ from weaklink.harness.store.history_loader import load
     ("operations", "bands"),
     [
         ("start stop start stop", [("nemesis", 1, 11), ("nemesis", 21, 31)]),
-        ("stop start check-offsets", [("nemesis", 11, 21)]),
+        ("stop start check-offsets", [("nemesis", 11, 21), ("check-offsets", 20, 21)]),
         ("start kill start", [("kill", 11, 21)]),
         ("kill-db kill-kv start-db start-kv", [("kill-db", 1, 21), ("kill-kv", 11, 31)]),
         ("pause-db start-skew resume-db stop-skew", [("pause-db", 1, 21), ("skew", 11, 31)]),
         ("reset bump reset", [("clock", 11, 21)]),
+        ("crash restart crash", [("crash", 1, 11), ("crash", 21, 21)]),
+        ("kill restart kill restart", [("kill", 1, 11), ("kill", 21, 31)]),
+        ("crash start", [("crash", 1, 11)]),
+        ("restart restart", [("restart", 0, 1), ("restart", 10, 11)]),
+        ("stop-node start-node", [("stop-node", 1, 11)]),
+        ("hang-disk cut heal release-disk", [("hang-disk", 1, 31), ("cut", 11, 21)]),
+        ("zap pause resume zap", [("zap", 1, 31), ("pause", 11, 21), ("zap", 31, 31)]),
     ],
 )
-def test_conventional_names_become_bands(
+def test_operations_of_any_name_become_bands(
     operations: str, bands: list[tuple[str, int, int]]
 ) -> None:
     history = build_history(*(fault_op(10 * i, f) for i, f in enumerate(operations.split())))
     assert [
         (band.label, band.start // MS, band.end // MS) for band in list_fault_bands(history)
     ] == bands
+
+
+@pytest.mark.parametrize("name", ["zap", "heal", "restart", "resume-db", "grow", "?"])
+def test_an_operation_without_a_counterpart_starts_or_ends_a_band(name: str) -> None:
+    for before, after in product(["kill", "start", "stop", "crash", "heal"], repeat=2):
+        history = build_history(fault_op(0, before), fault_op(10, name), fault_op(20, after))
+        assert any(11 * MS in (band.start, band.end) for band in list_fault_bands(history))
+
+
+def test_an_operation_may_have_a_single_entry() -> None:
+    fs = ["crash", "recover", "crash", "recover"]
+    history = History([Op(i, i, "nemesis", "info", f) for i, f in enumerate(fs)])
+    assert [(band.start, band.end) for band in list_fault_bands(history)] == [(0, 1), (2, 3)]
 
 
 def test_inferred_faults_are_hidden_from_verdicts() -> None:
