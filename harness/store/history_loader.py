@@ -6,12 +6,15 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.file_loader import load_file, rename_operations
+from weaklink.harness.history.formats.file_loader import (
+    HISTORY_FILE_VARIANTS,
+    HISTORY_FILES,
+    INDEPENDENT_NOTE,
+    apply_mapping,
+    load_file,
+)
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
-
-# The files of a Jepsen test that contain its history, most informative first.
-_JEPSEN_FILES = ("history.edn", "history.json", "history.txt", "jepsen.log")
 
 
 def load(
@@ -27,12 +30,12 @@ def load(
 
     Args:
         path: A history file, a run directory under results/, or the directory of a Jepsen test. A
-            directory with a `latest` link stands for the target of that link.
+            directory with a `latest` link stands for the target of that link. A file may be
+            compressed with gzip, bzip2 or xz, or be a zip or tar archive of one test.
         format: "jsonl", "edn", "log" (Jepsen's), "csv" or "spans" (OpenTelemetry). None detects
             the format from the content.
         split_key: Split `[key value]` pairs, as written by `jepsen.independent`.
-        columns: Maps columns or attributes to fields, like `weaklink check --columns`.
-            In any format, a pair such as `f.acquire=lock` renames operations.
+        columns: Maps the names in a file of any format to fields, like `weaklink check --columns`.
 
     Raises:
         HistoryError: If the content cannot be read. The message has the file and line.
@@ -43,49 +46,46 @@ def load(
     file = find_history_file(Path(path))
     if file is None:
         raise UserError(
-            f"{path}: no history.jsonl, {', '.join(_JEPSEN_FILES)} or `latest` link in this "
+            f"{path}: no {', '.join(HISTORY_FILES)} or `latest` link in this "
             "directory. Give the directory of one run or test"
         )
-    needs_split = split_key and not (file.parent / "plan.yaml").is_file()
-    if file.name not in _JEPSEN_FILES and not needs_split:
+    if file.name == "history.jsonl" and (file.parent / "plan.yaml").is_file():
         mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
-        return rename_operations(_load_run(file.parent), mapping, str(file))
+        return apply_mapping(_load_run(file.parent), mapping, str(file))
     is_independent = (file.parent / "independent").is_dir()
     history = load_file(file, format, split_key=split_key or is_independent, columns=columns)
     history.assumptions += (f"read {file}",)
     if is_independent and not split_key:
-        history.assumptions += (
-            "the test has an `independent` directory: reading values as [key value] pairs",
-        )
+        history.assumptions += (INDEPENDENT_NOTE,)
+    if file.name.startswith("history.jsonl"):
+        history.node_states = _load_final_states(file.parent)
     return history
 
 
 def find_history_file(directory: Path) -> Path | None:
     """Return the history file of a run or a Jepsen test, following a `latest` link, or None."""
-    from weaklink.harness.store.run_directory import HISTORY_FILE
-
     candidates = (
         parent / name
         for parent in (directory, directory / "latest")
-        for name in (HISTORY_FILE, *_JEPSEN_FILES)
+        for name in HISTORY_FILE_VARIANTS
     )
     return next((file for file in candidates if file.is_file()), None)
 
 
-def _load_run(run_dir: Path) -> History:
-    """Read the history in a run directory, with each node's final state if it was saved."""
-    from weaklink.harness.store.run_directory import (
-        HISTORY_FILE,
-        load_history,
-        load_log,
-        load_node_states,
-    )
+def _load_final_states(run_dir: Path) -> dict[str, NodeState]:
+    from weaklink.harness.store.run_directory import load_log, load_node_states
 
-    node_states = load_node_states(run_dir) or {  # Other tools may have saved only the logs.
+    return load_node_states(run_dir) or {  # Other tools may have saved only the logs.
         path.parent.name: NodeState(load_log(path), None, "")
         for path in sorted(run_dir.glob("*/log.jsonl"))
     }
-    history = load_history(run_dir, node_states)
+
+
+def _load_run(run_dir: Path) -> History:
+    """Read the history in a run directory, with each node's final state if it was saved."""
+    from weaklink.harness.store.run_directory import HISTORY_FILE, load_history
+
+    history = load_history(run_dir, _load_final_states(run_dir))
     if not len(history):
         raise HistoryError(
             f"{run_dir / HISTORY_FILE}:1: the file is empty",

@@ -403,16 +403,15 @@ def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[in
         ):
             continue
         may_have_key = f in READ_OPS and type(value) is tuple and len(value) == 2
-        if not _is_echo(result, value) or (may_have_key and value[1] is None):
-            hint = ""
-            if may_have_key:
-                hint = "; if values are [key, value], partition them by key (--partition-by key)"
-            elif f == "append" and isinstance(result, str):
-                hint = "; if an append returns the previous string, use the model kv-fetch-append"
-            value_text = formatting.format_value(value)
-            result_text = formatting.format_value(result)
-            return (
-                class_id,
-                f"{f} was invoked with {value_text}, but completed with {result_text}{hint}",
-            )
+        is_echo = _is_echo(result, value)
+        if is_echo and not (may_have_key and value[1] is None):
+            continue
+        message = f"{f} was invoked with {formatting.format_value(value)}"
+        if not is_echo:
+            message += f", but completed with {formatting.format_value(result)}"
+        if may_have_key:
+            message += "; if values are [key, value], partition them by key (--partition-by key)"
+        elif f == "append" and isinstance(result, str):
+            message += "; if an append returns the previous string, use the model kv-fetch-append"
+        return class_id, message
     return None

@@ -83,8 +83,8 @@ class ModelOption(click.Option):
     "--columns",
     default="",
     metavar="FIELD=COLUMN,...",
-    help="Map operation fields to CSV columns or span attributes, such as "
-    "f=verb,value=body. In any format, f.NEW=OLD renames an operation, as in "
+    help="Map operation fields to the names that the file uses, in any format, such as "
+    "f=verb,value=body. f.NEW=OLD renames an operation, as in "
     "f.acquire=lock. Also accepts a file with one pair per line.",
 )
 @click.option(

@@ -1,4 +1,4 @@
-"""Parse `--columns`, which maps a table's columns and values to operation fields."""
+"""Parse `--columns`, which maps the names and values in a file to operation fields."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from weaklink.harness.history.op import OP_TYPES
 # The column names that are recognized for each field, unless the user specifies one.
 DEFAULT_COLUMN_NAMES = {
     "process": ("process", "process_id", "client", "client_id", "worker"),
-    "f": ("f", "op", "operation", "span.name"),
-    "key": ("key",),
-    "value": ("value", "input"),
+    "phase": ("phase", "kind", "event", "type"),
+    "f": ("f", "op", "operation", "span.name", "input.op", "kind"),
+    "key": ("key", "input.key"),
+    "value": ("value", "input", "input.value"),
     "old": ("old", "expected"),
     "type": ("type", "outcome", "status", "event", "result"),
-    "output": ("output", "result"),
-    "start": ("span.start", "start", "start_time", "begin", "call"),
-    "end": ("span.end", "end", "end_time", "finish", "return"),
+    "output": ("output", "result", "output.value"),
+    "start": ("span.start", "start", "start_time", "begin", "call", "call_time", "invoke"),
+    "end": ("span.end", "end", "end_time", "finish", "return", "return_time"),
     "time": ("time", "timestamp"),
-    "error": ("error", "span.message"),
+    "error": ("error", "span.message", "err", "output.error", "output.err"),
     "node": ("node",),
 }
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
@@ -70,6 +71,18 @@ class ColumnMapping:
             _require_known(value, _OPTION_CHOICES.get(name, (value,)), f"{location}: {name}")
             if self.settings.setdefault(name, value) != value:
                 raise UserError(f"{location}: {name} is given twice")
+
+    @property
+    def only_renames_operations(self) -> bool:
+        """Whether every pair, if there is any, has the form `f.NEW=OLD`."""
+        groups = self.pattern_groups
+        return not (self.settings or groups["type"] or groups["only"] or groups["skip"])
+
+    @property
+    def named_columns(self) -> list[str]:
+        """The columns that the pairs refer to."""
+        names = [self.settings.get(field) for field in DEFAULT_COLUMN_NAMES]
+        return [*filter(None, names), *self.pattern_groups["only"], *self.pattern_groups["skip"]]
 
     def translate(self, group: str, cell: Any) -> str | None:
         """Map a table cell to an operation name (group "f") or an event type (group "type").

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any
 
@@ -11,15 +11,27 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import astuple
 
+from weaklink.harness.base.errors import HistoryError, SourceLocation
+from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.edn import EdnReader
 from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
-from weaklink.harness.history.formats.edn_values import EdnKeyword
+from weaklink.harness.history.formats.edn_values import (
+    TAG_KEY,
+    EdnKeyword,
+    NotationTable,
+    strip_notation,
+)
 from weaklink.harness.history.formats.general_loader import (
     DETAIL_FIELDS,
     LenientOp,
     extract_details,
     history_from_rows,
+    value_is_error,
 )
 from weaklink.harness.history.formats.missing_fields import EventRow
+from weaklink.harness.history.formats.tabular.events import TableEvents
+from weaklink.harness.history.formats.tabular.mapped_table import NON_CLIENTS, VALUE_FIELDS
+from weaklink.harness.history.formats.tabular.record_reader import iter_columns, read_records
 from weaklink.harness.history.history import History, is_large_file, try_build_columnar
 from weaklink.harness.history.op import FAIL, INFO, Op, OpFields
 from weaklink.harness.history.values import values_equal
@@ -112,9 +124,67 @@ def _coerce_fields(entry: dict[Any, Any]) -> dict[str, Any]:
     return fields
 
 
-def iter_edn_rows(data: bytes, source: str) -> Iterator[EventRow]:
-    """Yield `(line number, fields)` for each operation in an EDN history."""
-    for batch in iter_entry_batches(data, source, _EDN_FIELDS):
+def map_edn_fields(
+    data: bytes, source: str, mapping: ColumnMapping, split_key: bool
+) -> TableEvents:
+    """Read an EDN history whose fields need a mapping. Raises HistoryError.
+
+    This uses the reference parser, which keeps the notation of every atom until it is known which
+    fields hold the values.
+    """
+    reader = EdnReader(data.decode(), source)
+    forms = []
+    rows = []
+    for offset, form in reader.iter_records():
+        line = reader.line_number(offset)
+        location = SourceLocation(source, line)
+        if not isinstance(form, dict):
+            raise HistoryError.from_location(location, f"not a map: {str(form)[:60]!r}")
+        form.pop(TAG_KEY, None)
+        if value_is_error(form) and form.get("process") not in NON_CLIENTS:
+            form["error"] = form["value"]
+        forms.append(form)
+        try:
+            rows.append((line, strip_notation(form)))
+        except (ValueError, RecursionError) as error:
+            message = str(error) if isinstance(error, ValueError) else "nested too deeply"
+            raise HistoryError.from_location(location, message) from None
+    if _all_values_include_keys(rows):
+        for _, row in rows:
+            if "key" in row:
+                row["value"] = row["value"][1]
+
+    table = read_records(rows, source, mapping)
+    events = TableEvents(table, mapping, split_key)
+    columns = dict(iter_columns(forms, mapping.named_columns))
+    cells_by_field = {field: columns.get(name) for field, name in events.field_columns.items()}
+    _require_one_notation(cells_by_field, table.lines, source)
+    return events
+
+
+def _require_one_notation(
+    cells_by_field: dict[str, Any], lines: Iterable[int], source: str
+) -> None:
+    """Raise HistoryError if clients use values such as `:a` and `"a"`, which would become equal."""
+    notations = NotationTable()
+    processes = cells_by_field.get("process")
+    compared = list(filter(None, map(cells_by_field.get, ("key", *VALUE_FIELDS))))
+    for row, line in enumerate(lines):
+        if processes and processes[row] in NON_CLIENTS:
+            continue
+        try:
+            for cells in compared:
+                notations.add_entry({"value": cells[row]})
+        except ValueError as error:
+            raise HistoryError.from_location(SourceLocation(source, line), str(error)) from None
+
+
+def iter_edn_rows(data: bytes, source: str, other_fields: Iterable[str] = ()) -> Iterator[EventRow]:
+    """Yield `(line number, fields)` for each operation in an EDN history.
+
+    The value of an unknown field is None, unless it is one of `other_fields`.
+    """
+    for batch in iter_entry_batches(data, source, _EDN_FIELDS.union(other_fields)):
         yield from zip(batch.lines, batch.entries, strict=True)
 
 

@@ -1,6 +1,7 @@
 """Load histories from JSON, EDN, Jepsen logs, CSV and OpenTelemetry spans.
 
-This module detects a file's format, and calls the loader for that format.
+This module detects a file's format, and calls the loader for that format. Entries with Jepsen's
+fields are read directly. Anything else becomes a table, so all formats share one mapping.
 
 Jepsen's semantics apply: a failed operation did not take effect and implies nothing else, and an
 operation without a completion may have taken effect.
@@ -8,15 +9,22 @@ operation without a completion may have taken effect.
 
 from __future__ import annotations
 
-from pathlib import Path
+from functools import partial
+from pathlib import Path, PurePosixPath
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import HistoryError, SourceLocation, UserError, suggest_spelling
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.edn_loader import iter_edn_rows, load_edn
+from weaklink.harness.history.formats.compression import (
+    COMPRESSED_SUFFIXES,
+    decompress,
+    is_archive,
+    read_archive,
+)
+from weaklink.harness.history.formats.edn_loader import iter_edn_rows, load_edn, map_edn_fields
 from weaklink.harness.history.formats.general_loader import (
     DETAIL_FIELDS,
     event_to_fields,
@@ -31,6 +39,7 @@ from weaklink.harness.history.formats.jepsen_log import (
 from weaklink.harness.history.formats.json_loader import (
     HEAD_BYTES,
     JSON_ARRAY_START,
+    iter_first_records,
     iter_json_rows,
     load_json,
 )
@@ -45,10 +54,18 @@ from weaklink.harness.history.formats.tabular.csv_reader import (
     read_csv,
 )
 from weaklink.harness.history.formats.tabular.events import TableEvents
+from weaklink.harness.history.formats.tabular.record_reader import has_jepsen_fields, read_records
 from weaklink.harness.history.formats.text_encoding import to_utf8
+from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import History, is_large_file, try_build_columnar
 
 FORMATS = ("jsonl", "edn", "log", "csv", "spans")
+# The files of a run or a Jepsen test that contain its history, most informative first.
+HISTORY_FILES = ("history.jsonl", "history.edn", "history.json", "history.txt", "jepsen.log")
+HISTORY_FILE_VARIANTS = tuple(
+    name + suffix for name in HISTORY_FILES for suffix in ("", *COMPRESSED_SUFFIXES)
+)
+INDEPENDENT_NOTE = "the test has an `independent` directory: reading values as [key value] pairs"
 
 
 def load_file(
@@ -63,14 +80,13 @@ def load_file(
     If no operation has a time, or all have the same time, the order in the file is used.
 
     Args:
-        path: The file to read.
+        path: The file to read. It may be compressed, or be a zip or tar archive of one test.
         format: "jsonl" (lines or one array), "edn" (a vector, or one map per line), "log"
             (jepsen.log, also as JSON, or history.txt), "csv", or "spans" (OpenTelemetry). None
             detects the format.
         split_key: Whether values are `[key value]` pairs, as jepsen.independent writes them. This
-            is never detected automatically.
-        columns: Maps columns or span attributes to fields, like `weaklink check --columns`.
-            In any format, a pair such as `f.acquire=lock` renames operations.
+            is never inferred from the values.
+        columns: Maps the names in the file to fields, like `weaklink check --columns`.
 
     Raises:
         HistoryError: If the content is invalid. The message names the file and line.
@@ -80,15 +96,26 @@ def load_file(
     if path.is_char_device():  # Some devices never reach the end of input.
         raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
     try:
-        data = blank_leading_comments(to_utf8(path.read_bytes()))
+        data = decompress(path.read_bytes(), str(path))
     except OSError as error:
         raise UserError(
             f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
         ) from error
+    source = str(path)
+    notes = []
+    if is_archive(data):
+        member, data, members = read_archive(data, source, partial(_choose_member, source))
+        source = f"{source}/{member}"
+        notes.append(f"read {source}")
+        independent = member.parent / "independent"
+        if not split_key and any(independent in other.parents for other in members):
+            split_key = True
+            notes.append(INDEPENDENT_NOTE)
+    data = blank_leading_comments(to_utf8(data))
     if not data or data.isspace():
-        raise HistoryError(f"{path}:1: the file is empty", path=str(path), line=1)
+        raise HistoryError(f"{source}:1: the file is empty", path=source, line=1)
     if format is None:
-        format = detect_format(data, str(path))
+        format = detect_format(data, source)
     if format not in FORMATS:
         raise UserError(
             f"unknown format {format!r}: {suggest_spelling(format, FORMATS)}",
@@ -96,68 +123,114 @@ def load_file(
         )
     mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
     with gc_paused():
-        return _parse_history(str(path), data, format, mapping, split_key)
+        history = _parse_history(source, data, format, mapping, split_key)
+    history.assumptions += tuple(notes)
+    return history
+
+
+def _choose_member(source: str, members: list[PurePosixPath]) -> PurePosixPath:
+    """Return an archive's only file, or the history of its only test. Raises HistoryError."""
+    members = [member for member in members if not member.name.startswith("._")]  # From macOS.
+    if len(members) == 1:
+        return members[0]
+    files = [member for member in members if member.name in HISTORY_FILE_VARIANTS]
+    directories = {file.parent for file in files}
+    # A test also has a history for each of its keys.
+    key_directories = {directory / "independent" for directory in directories}
+    tests = sorted(path for path in directories if key_directories.isdisjoint(path.parents))
+    if len(tests) != 1:
+        found = f"none of {', '.join(HISTORY_FILES)}"
+        if tests:
+            found = f"{len(tests)} tests ({join_truncated(map(str, tests), 3)})"
+        raise HistoryError(
+            f"{source}: the archive has {found}. Extract it, and name the histories to check",
+            path=source,
+        )
+    candidates = (tests[0] / name for name in HISTORY_FILE_VARIANTS)
+    return next(file for file in candidates if file in files)
 
 
 def _parse_history(
     source: str, data: bytes, format: str, mapping: ColumnMapping, split_key: bool
 ) -> History:
     """Parse `data`, the content of the file `source`. See `load_file` for the arguments."""
-    if format in ("csv", "spans"):
-        return _load_table(data, source, format, mapping, split_key)
-    if format == "log":
-        history = read_jepsen_log(_decode_text(data, source), source, split_key)
-        return rename_operations(history, mapping, source)
-    if format == "edn":
+    if format != "jsonl":
         _require_text(data, source)
-        history = rename_operations(load_edn(data, source, split_key), mapping, source)
+    if format == "log":
+        return apply_mapping(read_jepsen_log(data.decode(), source, split_key), mapping, source)
+    if _needs_table(data, source, format, mapping):
+        events = _read_table(data, source, format, mapping, split_key)
+        return _build_history(events, source, split_key=split_key, is_large=is_large_file(data))
+    if format == "edn":
+        history = apply_mapping(load_edn(data, source, split_key), mapping, source)
         require_value_field(history, iter_edn_rows(data, source), source)
+        reject_misnamed_results(data, source, format)
         return history
 
-    history = rename_operations(load_json(data, source, split_key), mapping, source)
+    history = apply_mapping(load_json(data, source, split_key), mapping, source)
     require_value_field(history, iter_json_rows(data, source), source)
-    reject_misnamed_results(data, source)
+    reject_misnamed_results(data, source, format)
     # The quotes exclude words such as "weaklink", which would cause all lines to be parsed.
     if any(f'"{name}"'.encode() in data for name in DETAIL_FIELDS):
         history.details = extract_details(history, list(iter_json_rows(data, source)))
     return history
 
 
-def _load_table(
+def _needs_table(data: bytes, source: str, format: str, mapping: ColumnMapping) -> bool:
+    if format in ("csv", "spans") or not mapping.only_renames_operations:
+        return True
+    if format == "edn":
+        return not has_jepsen_fields(record for _, record in iter_edn_rows(data, source))
+    return not has_jepsen_fields(iter_first_records(data))
+
+
+def _read_table(
     data: bytes, source: str, format: str, mapping: ColumnMapping, split_key: bool
-) -> History:
-    """Load a history in the format "csv" or "spans"."""
-    _require_text(data, source)
-    events = TableEvents(
-        read_csv(data, source) if format == "csv" else read_spans(data.decode(), source), mapping
-    )
+) -> TableEvents:
+    if format == "edn":
+        return map_edn_fields(data, source, mapping, split_key)
+    if format == "csv":
+        table = read_csv(data, source)
+    elif format == "spans":
+        table = read_spans(data.decode(), source)
+    else:
+        table = read_records(list(iter_json_rows(data, source)), source, mapping)
+    return TableEvents(table, mapping, split_key)
+
+
+def _build_history(events: TableEvents, source: str, *, split_key: bool, is_large: bool) -> History:
     history = None
-    if is_large_file(data):
+    if is_large:
         history = try_build_columnar(events, source, events.lines, split_key=split_key)
     if history is None:
         rows = list(zip(events.lines, map(event_to_fields, events), strict=True))
         history = history_from_rows(rows, source, split_key)
     history.assumptions = events.list_assumptions()
     history.possible_nulls = events.find_possible_nulls()
-    values = mapping.settings.get("values", "")
-    history.value_format = values if values in ("text", "json") else "cells"
+    history.value_format = events.value_format
+    history.details = events.extract_details()
     return history
 
 
-def rename_operations(history: History, mapping: ColumnMapping, source: str) -> History:
-    """Apply the `f.NEW=OLD` pairs of `--columns` to the client operations of a history.
+def apply_mapping(history: History, mapping: ColumnMapping, source: str) -> History:
+    """Apply `--columns` to a history that was read with Jepsen's fields. Raises HistoryError."""
+    if mapping.only_renames_operations:
+        return _rename_operations(history, mapping, source)
+    rows = []
+    for position, op in enumerate(history):
+        fields = event_to_fields(astuple(op))
+        del fields["index"]
+        if not history.is_timed:
+            del fields["time"]
+        rows.append((history.line_number(position), fields))
+    events = TableEvents(read_records(rows, source, mapping), mapping)
+    mapped = _build_history(events, source, split_key=False, is_large=history.columns is not None)
+    mapped.node_states = history.node_states
+    return mapped
 
-    Raises:
-        UserError: If `mapping` has other pairs, which need a table.
-    """
-    groups = mapping.pattern_groups
-    if mapping.settings or any(groups[name] for name in groups if name != "f"):
-        raise UserError(
-            f"{source}: --columns applies only to CSV files and OpenTelemetry spans, except for "
-            "pairs that rename operations, such as f.acquire=lock",
-            code=ErrorCode.INVALID_HISTORY,
-        )
-    if not groups["f"]:
+
+def _rename_operations(history: History, mapping: ColumnMapping, source: str) -> History:
+    if not mapping.pattern_groups["f"]:
         return history
     columns = history.columns
     lines = history.line_numbers

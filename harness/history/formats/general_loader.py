@@ -225,13 +225,18 @@ def normalize_op(
         op = replace(op, value=op.value[1])
     elif split_key and op.key is UNSET:
         op = split_keyed_value(op, location)
-    if _value_is_error(fields):
+    if value_is_error(fields):
         op = replace(op, value=None, error=op.value)
     return op
 
 
 def split_keyed_value(op: Op, location: SourceLocation) -> Op:
-    """Split an op's `[key value]` value into its key and value. Raises HistoryError."""
+    """Split an op's `[key value]` value into its key and value. Raises HistoryError.
+
+    A compare-and-set may have `[key old new]` instead of `[key [old new]]`.
+    """
+    if op.f == "cas" and isinstance(op.value, list) and len(op.value) == 3:
+        return replace(op, key=op.value[0], value=op.value[1:])
     if not isinstance(op.value, list) or len(op.value) != 2:
         excerpt = truncate_middle(repr(to_json_data(op.value)), 80)
         raise HistoryError.from_location(location, f"the value should be [key value]: {excerpt}")
@@ -239,7 +244,7 @@ def split_keyed_value(op: Op, location: SourceLocation) -> Op:
     return replace(op, key=key, value=value)
 
 
-def _value_is_error(fields: dict[str, Any]) -> bool:
+def value_is_error(fields: dict[str, Any]) -> bool:
     """Return whether a row's value is really its error, as in `:fail :read :timed-out`."""
     is_bare_keyword = isinstance(fields.get("value"), EdnKeyword) and "error" not in fields
-    return is_bare_keyword and fields["type"] in (FAIL, INFO)
+    return is_bare_keyword and fields.get("type") in (FAIL, INFO)

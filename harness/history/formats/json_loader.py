@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -66,6 +67,17 @@ def load_json(data: bytes, source: str, split_key: bool) -> History:
         for line, text in records
     ]
     return history_from_rows(rows, source, split_key)
+
+
+def iter_first_records(data: bytes) -> Iterator[dict[str, Any]]:
+    """Yield the well-formed objects at the start of a file, without parsing all of an array."""
+    text = data[:HEAD_BYTES].decode(errors="ignore")
+    decode = json.JSONDecoder().raw_decode
+    offset = 0
+    with suppress(ValueError, RecursionError):
+        while True:
+            record, offset = decode(text, text.index("{", offset))
+            yield record
 
 
 def _has_native_fields(data: bytes) -> bool:

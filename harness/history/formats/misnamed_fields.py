@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.history.formats.edn_loader import iter_edn_rows
 from weaklink.harness.history.formats.json_loader import (
     HEAD_BYTES,
     JSON_ARRAY_START,
@@ -39,9 +40,9 @@ def require_value_field(history: History, rows: Iterable[EventRow], source: str)
         return
     line_number, first = clients[0]
     unknown = [repr(str(name)) for name in first if name not in Op.__struct_fields__]
-    hint = (
-        f"; unknown fields here: {', '.join(unknown)}" if unknown else " (write null for no value)"
-    )
+    hint = " (write null for no value)"
+    if unknown:
+        hint = f"; unknown fields here: {', '.join(unknown)}. Specify it with --columns value=NAME"
     raise HistoryError(
         f"{source}:{line_number}: no operation has the field 'value'{hint}",
         path=source,
@@ -49,32 +50,42 @@ def require_value_field(history: History, rows: Iterable[EventRow], source: str)
     )
 
 
-def reject_misnamed_results(data: bytes, source: str) -> None:
-    """Raise HistoryError if a JSON history has results in a field other than `value`.
+def reject_misnamed_results(data: bytes, source: str, format: str) -> None:
+    """Raise HistoryError if a JSON or EDN history has results in a field other than `value`.
 
-    The whole of a JSON Lines file is examined only if its first lines have such a result.
+    The whole file is examined only if its first lines have such a result.
     """
     head = data
     head_end = data.find(b"\n", HEAD_BYTES)
     if head_end >= 0 and not JSON_ARRAY_START.match(data):
         head = data[: head_end + 1]
-    if not any(f'"{name}"'.encode() in head for name in _RESULT_FIELDS):
+    spelling = ":{} " if format == "edn" else '"{}"'
+    if not any(spelling.format(name).encode() in head for name in _RESULT_FIELDS):
         return
-    if _find_misnamed_result(head, source) is None:
+    if _find_misnamed_result(_iter_rows(head, source, format)) is None:
         return
-    if found := _find_misnamed_result(data, source):
+    if found := _find_misnamed_result(_iter_rows(data, source, format)):
         line_number, f, name = found
         raise HistoryError(
             f"{source}:{line_number}: no completion of {f!r} has the field 'value', but this one "
-            f"has the unknown field {name!r}. If that is the result, rename it to 'value'. "
-            'Otherwise, add "value": null',
+            f"has the unknown field {name!r}. If that is the result, use --columns output={name}. "
+            "Otherwise, use --columns output=",
             path=source,
             line=line_number,
         )
 
 
-def _find_misnamed_result(data: bytes, source: str) -> tuple[int, str, str] | None:
-    """Return `(line number, f, field)` for a JSON completion whose result is not in `value`.
+def _iter_rows(data: bytes, source: str, format: str) -> Iterator[EventRow]:
+    """Yield rows until the first error. The loader does not validate unknown fields."""
+    with suppress(HistoryError):
+        if format == "edn":
+            yield from iter_edn_rows(data, source, _RESULT_FIELDS)
+        else:
+            yield from iter_json_rows(data, source)
+
+
+def _find_misnamed_result(rows: Iterable[EventRow]) -> tuple[int, str, str] | None:
+    """Return `(line number, f, field)` for a completion whose result is not in `value`.
 
     An operation with an argument, such as a write, may not need a result. It counts only if no
     completion of any operation has a `value`.
@@ -82,19 +93,17 @@ def _find_misnamed_result(data: bytes, source: str) -> tuple[int, str, str] | No
     suspects: dict[str, tuple[int, str, str]] = {}
     with_argument: set[str] = set()
     with_result: set[str] = set()
-    with suppress(HistoryError):  # The loader does not validate unknown fields.
-        for line_number, row in iter_json_rows(data, source):
-            f = str(row.get("f") or "txn")
-            if isinstance(row.get("process"), str) or f in _VALUELESS_OPS:
-                continue
-            if row.get("type") == INVOKE and row.get("value") is not None:
-                with_argument.add(f)
-            elif row.get("type") == OK and "value" in row:
-                with_result.add(f)
-            elif row.get("type") == OK:
-                for name in _RESULT_FIELDS:
-                    if row.get(name) not in (None, "ok", "OK"):
-                        suspects.setdefault(f, (line_number, f, name))
-        exempt = with_result | with_argument if with_result else set()
-        return next((found for f, found in suspects.items() if f not in exempt), None)
-    return None
+    for line_number, row in rows:
+        f = str(row.get("f") or "txn")
+        if isinstance(row.get("process"), str) or f in _VALUELESS_OPS:
+            continue
+        if row.get("type") == INVOKE and row.get("value") is not None:
+            with_argument.add(f)
+        elif row.get("type") == OK and "value" in row:
+            with_result.add(f)
+        elif row.get("type") == OK:
+            for name in _RESULT_FIELDS:
+                if row.get(name) not in (None, "ok", "OK"):
+                    suspects.setdefault(f, (line_number, f, name))
+    exempt = with_result | with_argument if with_result else set()
+    return next((found for f, found in suspects.items() if f not in exempt), None)

@@ -88,7 +88,7 @@ class CheckOptions(Struct, frozen=True):
         require_unique_values: Whether each written value must be unique.
         cas_mismatch: Whether a failed compare-and-set means that the value did not match.
         checker_options: Keyword arguments for a transaction checker.
-        columns: The meaning of the columns of a tabular history.
+        columns: The meaning of the fields or columns in the file.
         show_linearization: Whether to print a linearization of a valid history.
     """
 

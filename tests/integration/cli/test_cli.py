@@ -756,7 +756,7 @@ INVALID_HISTORIES = {
     ),
     "unknown type": (
         '{"index":0,"time":1,"process":0,"type":"ask","f":"read"}\n',
-        "h.jsonl:1: type is 'ask'",
+        "h.jsonl:1: unknown type 'ask'",
     ),
 }
 

@@ -7,6 +7,9 @@ from weaklink.harness.history.formats.table_cells import is_null, parse_boolean
 from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
 from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable, normalize_column_name
+from weaklink.harness.history.op import INVOKE
+
+_COMPLETION_WORDS = frozenset({"return", "response", "complete", "completion", "end"})
 
 
 def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
@@ -15,6 +18,8 @@ def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
     _find_columns(table)
     if null := mapping.settings.get("null"):
         table.clear_cells(null)
+    if data.is_typed:
+        _reject_unused_flags(table)
     _note_columns(table)
     return table
 
@@ -22,7 +27,12 @@ def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
 def list_unused_columns(table: MappedTable) -> list[str]:
     """Return the columns that hold no op field and filter no rows, except built-in span data."""
     groups = table.mapping.pattern_groups
-    used = {*table.field_columns.values(), *groups["only"], *groups["skip"]}
+    used = {
+        *table.field_columns.values(),
+        *groups["only"],
+        *groups["skip"],
+        *table.list_extra_fields(),
+    }
     builtin_prefixes = ("span.", "service.", "telemetry.") if table.data.is_spans else ()
     return [
         name
@@ -41,12 +51,8 @@ def _find_columns(table: MappedTable) -> None:
         for field, name in table.mapping.settings.items()
         if field in DEFAULT_COLUMN_NAMES
     }
-    for name in (
-        *explicit.values(),
-        *table.mapping.pattern_groups["only"],
-        *table.mapping.pattern_groups["skip"],
-    ):
-        if name and name not in table.column_names:
+    for name in table.mapping.named_columns:
+        if name not in table.column_names:
             raise table.table_error(f"{name!r} was not found")
     unassigned = {
         normalize_column_name(name): name
@@ -65,9 +71,9 @@ def _find_columns(table: MappedTable) -> None:
         elif candidates and field not in explicit:
             columns[field] = unassigned.pop(candidates[0])
 
-    required = ("f", "start", "end")
-    if not {"start", "end"} & set(columns) and "type" in columns:
-        required = ("f", "process", "type")
+    required = ["f", "start", "end"]
+    if not {"start", "end"} & set(columns) and {"type", "phase"} & set(columns):
+        required = ["f", "process"]
     for field in required:
         if field not in columns:
             raise table.table_error(
@@ -75,23 +81,51 @@ def _find_columns(table: MappedTable) -> None:
             )
     if "start" in columns:
         columns.pop("time", None)
+        columns.pop("phase", None)
 
 
 def _can_hold_field(table: MappedTable, field: str, name: str) -> bool:
     """Return whether the contents of the column `name` suit the op field `field`.
 
-    This matters only for a column called `result`, which may hold outcomes or returned values.
+    A column called `result` may hold outcomes or returned values. One called `kind` or `type` is
+    the phase only if it tells invocations from completions, and says nothing about their outcome.
     """
+    if field == "phase":
+        return _holds_phases(table, name)
     if field != "type" or normalize_column_name(name) != "result":
         return True
     pairs = zip(table.map_rows(table.read_f, "f"), table.data.columns[name], strict=True)
-    results = list(pairs) if table.data.is_spans else set(pairs)
+    results = list(pairs) if table.data.is_spans or table.data.is_typed else set(pairs)
     if any(f == "contains" and isinstance(parse_boolean(cell), bool) for f, cell in results):
         return False
     reads = [cell for f, cell in results if f in READ_OPS]
     if reads and all(map(is_null, reads)):  # The reads returned no value.
         return False
     return all(is_null(cell) or table.translate_type(cell) for _, cell in results)
+
+
+def _holds_phases(table: MappedTable, name: str) -> bool:
+    has_completions = False
+    for word in set(map(str, table.data.columns[name])):
+        type_ = table.translate_type(word)
+        if type_ is None and word.lower() in _COMPLETION_WORDS:
+            has_completions = True
+        elif type_ != INVOKE and not is_null(word):
+            return False
+    return has_completions
+
+
+def _reject_unused_flags(table: MappedTable) -> None:
+    """Raise HistoryError if there is no outcome, but an unused field such as `"ok": false`."""
+    if "type" in table.field_columns or "type" in table.mapping.settings:
+        return
+    for name in list_unused_columns(table):
+        if bool in map(type, table.data.columns[name]):
+            raise table.table_error(
+                f"cannot tell whether {name!r} is the outcome of an operation. If it is, use "
+                f"--columns type={name}, and map its values as in type.ok=true,type.info=false. "
+                "Otherwise, use --columns type="
+            )
 
 
 def _note_columns(table: MappedTable) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain
+from itertools import chain, compress
 from typing import Any
 
 from msgspec import UNSET
 
 from weaklink.harness.base.errors import HistoryError, truncate_middle
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.general_loader import DETAIL_FIELDS
 from weaklink.harness.history.formats.table_cells import (
     NULL_WORDS,
     is_empty,
@@ -20,6 +21,7 @@ from weaklink.harness.history.formats.tabular.column_detection import (
     list_unused_columns,
     map_columns,
 )
+from weaklink.harness.history.formats.tabular.mapped_table import EXTRA_OP_FIELDS, NON_CLIENTS
 from weaklink.harness.history.formats.tabular.op_kinds import (
     READ_OPS,
     VALUELESS_OPS,
@@ -33,7 +35,7 @@ from weaklink.harness.history.formats.tabular.value_syntax import (
     find_possible_nulls,
     infer_value_syntax,
 )
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields, ProcessId
 from weaklink.harness.history.values import values_equal
 
 _OUTPUT_HINT = "--columns output=NAME"
@@ -42,14 +44,18 @@ _OUTPUT_HINT = "--columns output=NAME"
 class TableEvents:
     """The invocations and completions of a table. Iterating yields them in time order.
 
+    `split_key` says that values are `[key value]` pairs, which the caller splits.
+
     Attributes:
         lines: The line number of each event.
+        field_columns: The name of the column that holds each op field.
+        value_format: As in `History`.
 
     Raises:
         HistoryError: If the table is empty, invalid or ambiguous. Iterating may also raise it.
     """
 
-    def __init__(self, data: HistoryTable, mapping: ColumnMapping) -> None:
+    def __init__(self, data: HistoryTable, mapping: ColumnMapping, split_key: bool = False) -> None:
         if not data.lines:
             raise HistoryError(
                 f"{data.source}:1: the file contains no operations", path=data.source, line=1
@@ -58,18 +64,38 @@ class TableEvents:
         self._has_keys = not all(map(is_empty, chain(*table.get_present_columns("key"))))
         select_rows(table)
         self._table = table
+        self._split_key = split_key
+        self._rows_are_entries = data.is_typed and "start" not in table.field_columns
         self._schedule = build_schedule(table)
         self._syntax = infer_value_syntax(table, self._schedule)
         self._has_null_read = False  # Set by iterating.
         self.lines = take_rows(table.data.lines, self._schedule.rows)
+        self.field_columns = table.field_columns
+        values = mapping.settings.get("values", "json" if data.is_typed else "")
+        self.value_format = values if values in ("text", "json") else "cells"
 
         self._require_value_columns()
-        if indeterminate := self._schedule.types.count(INFO):
+        if indeterminate := self._count_indeterminate():
             table.notes.append(
                 f"operations that may or may not have taken effect: {indeterminate:,}"
             )
 
     def __iter__(self) -> Iterator[OpFields]:
+        if self._table.list_extra_fields():
+            return self._iter_with_extra_fields()
+        return self._iter_mapped_fields()
+
+    def _iter_with_extra_fields(self) -> Iterator[OpFields]:
+        for event, extra in zip(self._iter_mapped_fields(), self._iter_extra_fields(), strict=True):
+            yield event + tuple(extra.get(name, UNSET) for name in EXTRA_OP_FIELDS)
+
+    def _iter_extra_fields(self) -> Iterator[dict[str, Any]]:
+        names = self._table.list_extra_fields()
+        for row in self._schedule.rows:
+            record = self._table.data.records[row]
+            yield {name: record[name] for name in names if name in record}
+
+    def _iter_mapped_fields(self) -> Iterator[OpFields]:
         table = self._table
         schedule = self._schedule
         fs = schedule.fs
@@ -80,17 +106,20 @@ class TableEvents:
         read_value, read_output, read_old = create_value_readers(table, self._syntax)
         has_output = "output" in table.field_columns
         has_old = "old" in table.field_columns
-        pending: dict[int, tuple[int, Any, Any]] = {}  # By process: the row, value and argument.
+        pending: dict[ProcessId, tuple[int, Any, Any]] = {}  # The row, value and argument.
         for row, type_, time in zip(schedule.rows, schedule.types, schedule.times, strict=True):
             process = processes[row]
             f = fs[row]
             key = keys[row]
             node = nodes[row]
+            if type(process) is str:
+                yield None, time, process, INFO, f, read_value(row), errors[row], key, node
+                continue
             if type_ == INVOKE:
                 if not f or (self._has_keys and key is UNSET and f != "txn"):
                     raise self._incomplete_row_error(row)
                 value = argument = read_value(row)
-                if f in READ_OPS and not (type(value) is list and is_read_only_txn(value)):
+                if f in READ_OPS and not (type(value) in (list, dict) and self._names_keys(value)):
                     argument = None
                 elif has_old and f == "cas":
                     argument = [read_old(row), value]
@@ -116,16 +145,36 @@ class TableEvents:
 
             result = argument
             if type_ == OK and argument is None and f in READ_OPS:
-                result = read_output(row) if has_output else value
-                if has_output and value is not None:
-                    result = self._resolve_read_result(row, value, result)
+                result = self._resolve_read(row, value, read_output(row)) if has_output else value
                 self._has_null_read |= result is None
             elif type_ == OK and (has_output or call_row != row):
                 output = read_output(row) if has_output else value
                 type_, result = self._interpret_output(f, argument, sent, value, output)
-            elif table.has_span_columns and error is UNSET:
-                error = table.find_span_failure(row) or UNSET
+            elif type_ != OK:
+                result, error = self._interpret_failure(row, argument, error)
             yield None, time, process, type_, f, result, error, key, node
+
+    def _names_keys(self, collection: Any) -> bool:
+        """Return whether the list or map in the `value` cell of a read says what to read."""
+        if self._split_key or self._rows_are_entries:
+            return bool(collection)
+        return is_read_only_txn(collection)
+
+    def _count_indeterminate(self) -> int:
+        schedule = self._schedule
+        if INFO not in schedule.types:
+            return 0
+        rows = compress(schedule.rows, map(INFO.__eq__, schedule.types))
+        return sum(schedule.processes[row] not in NON_CLIENTS for row in rows)
+
+    def extract_details(self) -> dict[int, dict[str, Any]]:
+        """Return the optional Jepsen fields, such as `link`, by the index of their event."""
+        details: dict[int, dict[str, Any]] = {}
+        if self._table.list_extra_fields():
+            for index, extra in enumerate(self._iter_extra_fields()):
+                for name in extra.keys() & DETAIL_FIELDS:
+                    details.setdefault(index, {})[name] = extra[name]
+        return details
 
     def list_assumptions(self) -> tuple[str, ...]:
         """Return the notes, including those that result from iterating."""
@@ -167,13 +216,22 @@ class TableEvents:
             return (OK, None) if swapped else (FAIL, argument)
         return OK, parse_boolean(output) if f == "contains" else output
 
-    def _resolve_read_result(self, row: int, value: Any, output: Any) -> Any:
+    def _interpret_failure(self, row: int, argument: Any, error: Any) -> tuple[Any, Any]:
+        """Return the value and the error of the completion for a row that is not ok."""
+        table = self._table
+        if table.has_span_columns and error is UNSET:
+            error = table.find_span_failure(row) or UNSET
+        if self._rows_are_entries and type(value := table.get_cell(row, "value")) is list:
+            return value, error  # A transaction may have partial results.
+        return argument, error
+
+    def _resolve_read(self, row: int, value: Any, output: Any) -> Any:
         """Choose the result of a read from its `value` and `output` cells.
 
         Raises:
             HistoryError: If they conflict and the user has not specified the output column.
         """
-        if self._table.mapping.settings.get("output"):
+        if value is None or self._table.mapping.settings.get("output"):
             return output
         if output is not None and not values_equal(output, value):
             both = f"{self._table.field_columns['value']} or {self._table.field_columns['output']}"
@@ -203,7 +261,9 @@ class TableEvents:
             return
         fs = self._schedule.fs
         known_fields = {*table.field_columns, *table.mapping.settings}
-        if "value" not in known_fields and not VALUELESS_OPS.issuperset(filter(None, fs)):
+        rows = zip(fs, self._schedule.processes, strict=True)
+        client_fs = (f for f, process in rows if f and process not in NON_CLIENTS)
+        if "value" not in known_fields and not VALUELESS_OPS.issuperset(client_fs):
             raise table.table_error(
                 "cannot find the `value` column. Specify it with --columns value=NAME"
             )

@@ -10,13 +10,26 @@ from msgspec import UNSET, json
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.general_loader import DETAIL_FIELDS
 from weaklink.harness.history.formats.table_cells import is_empty, is_null, parse_boolean, parse_key
 from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK
+from weaklink.harness.history.op import (
+    FAIL,
+    INFO,
+    INVOKE,
+    JSON_DECODE_ERRORS,
+    NEMESIS,
+    OK,
+    WATCH,
+    Op,
+)
 from weaklink.harness.history.values import format_key_name
 
 VALUE_FIELDS = "value", "output", "old"
+NON_CLIENTS = NEMESIS, WATCH
+# The last fields of an op, such as `session`. They are not mapped, but copied from JSON and EDN.
+EXTRA_OP_FIELDS = Op.__struct_fields__[Op.__struct_fields__.index("node") + 1 :]
 _TYPE_SYNONYMS = {
     word: type_
     for type_, words in {
@@ -67,13 +80,20 @@ class MappedTable:
 
     def get_text_column(self, field: str) -> list[str]:
         cells = self.get_column(field)
-        if self.data.is_spans or field not in self.field_columns:
+        if self.data.is_spans or self.data.is_typed or field not in self.field_columns:
             return ["" if cell is None else format_key_name(cell) for cell in cells]
         return cells
 
     def get_present_columns(self, *fields: str) -> list[list[Any]]:
         names = self.field_columns
         return [self.data.columns[names[field]] for field in fields if field in names]
+
+    def list_extra_fields(self) -> list[str]:
+        """Return the columns that are copied to the history under their own names."""
+        if not self.data.is_typed:
+            return []
+        unmapped = self.data.columns.keys() - self.field_columns.values()
+        return [name for name in (*EXTRA_OP_FIELDS, *DETAIL_FIELDS) if name in unmapped]
 
     def map_rows(self, read: Callable[[int], Any], *fields: str) -> list[Any]:
         """Return `read(row)` for each row, given that it depends only on the cells for `fields`."""
@@ -86,6 +106,8 @@ class MappedTable:
             return list(map(read, rows))
         if not columns:
             return [read(0)] * len(rows)
+        if self.data.is_typed:  # A list is not hashable, and 1 equals True.
+            columns = [list(map(repr, column)) for column in columns]
         first_rows: dict[Any, int] = {}
         cells = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
         representatives = list(map(first_rows.setdefault, cells, rows))
@@ -95,18 +117,26 @@ class MappedTable:
     def clear_cells(self, text: str) -> None:
         """Empty the cells that equal `text`, except in the columns of names."""
         names = {self.field_columns.get(field) for field in ("f", "key", "process")}
+        empty: Any = None if self.data.is_typed else ""
         for columns in (self.data.columns, self.data.unstripped):
             for name in columns.keys() - names:
-                columns[name] = ["" if cell == text else cell for cell in columns[name]]
+                columns[name] = [empty if str(cell) == text else cell for cell in columns[name]]
 
     def read_f(self, row: int) -> str:
-        """Return a row's operation name, mapped by `--columns` or else lowercased, or ""."""
-        cell = self.get_cell(row, "f")
-        return "" if is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
+        """Return a row's operation name as `--columns` maps it, or "" if it has none.
+
+        `GET` and `Get` become `get`, but a name such as `getData` is kept.
+        """
+        if is_empty(cell := self.get_cell(row, "f")):
+            return ""
+        name = str(cell)
+        return self.mapping.translate("f", cell) or (name if name[0].islower() else name.lower())
 
     def read_key(self, row: int) -> Any:
         if is_empty(cell := self.get_cell(row, "key")):
             return UNSET
+        if self.data.is_typed:
+            return cell
         if self.mapping.settings.get("values") == "json":
             with suppress(*JSON_DECODE_ERRORS):
                 return json.decode(cell) if isinstance(cell, str) else cell
@@ -128,6 +158,14 @@ class MappedTable:
 
         Raises HistoryError if its status is not recognized.
         """
+        if "phase" not in self.field_columns:
+            return self._read_status(row)
+        if self.translate_type(self.get_cell(row, "phase")) == INVOKE:
+            return INVOKE
+        outcome = self._read_status(row)
+        return INFO if outcome == INVOKE else outcome
+
+    def _read_status(self, row: int) -> str:
         status = self.get_cell(row, "type")
         if is_empty(status) or (is_null(status) and not self.translate_type(status)):
             if (status := self.get_named_cell(row, "span.status")) is None:
@@ -138,11 +176,14 @@ class MappedTable:
                 return INFO
         type_ = self.translate_type(status) if status != "" else INFO
         if not type_:
+            hint = ""
+            if self.field_columns.keys().isdisjoint(("start", "phase")):
+                hint = f". If this is an invocation, use type.invoke={status}"
             raise self.row_error(
                 row,
                 f"unknown {self.field_columns.get('type', 'status')} {status!r}. Use --columns "
                 f"type.ok={status} if the operation took effect, type.fail={status} if it "
-                f"certainly did not, or type.info={status} if the outcome is unknown",
+                f"certainly did not, or type.info={status} if the outcome is unknown{hint}",
             )
         return type_
 
@@ -166,6 +207,8 @@ class MappedTable:
     def table_error(self, message: str) -> HistoryError:
         """Create an error about the whole table, which lists the available columns."""
         kind = "attributes" if self.data.is_spans else "columns"
+        if self.data.is_typed:
+            kind = "fields"
         return HistoryError(
             f"{self.data.source}:1: {message}. Available {kind}: {', '.join(self.column_names)}",
             path=self.data.source,

@@ -11,11 +11,11 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
+from weaklink.harness.history.formats.tabular.mapped_table import NON_CLIENTS, MappedTable
 from weaklink.harness.history.formats.tabular.table import take_rows
 from weaklink.harness.history.formats.tabular.times import read_times
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.history.op import INFO, INVOKE
+from weaklink.harness.history.op import INFO, INVOKE, ProcessId
 
 _PROCESS_NUMBER = re.compile(r"0|[1-9][0-9]{0,17}")
 
@@ -35,7 +35,7 @@ class TableSchedule(Struct, frozen=True):
     types: list[str]
     times: Sequence[int | None]
     fs: list[str]
-    processes: list[int]
+    processes: list[ProcessId]
 
     def find_event_cells(self, cells: list[Any], type_: str, fs: Collection[str]) -> set[Any]:
         """Return a column's distinct cells for the events of one type of the operations `fs`."""
@@ -59,7 +59,7 @@ def build_schedule(table: MappedTable) -> TableSchedule:
         order = _order_by_time(table, processes, intervals)
 
     if rows_are_events:
-        types = table.map_rows(table.read_type, "type", "error")
+        types = table.map_rows(table.read_type, "phase", "type", "error")
         return TableSchedule(
             order, take_rows(types, order), take_rows(starts, order), fs, processes
         )
@@ -67,13 +67,14 @@ def build_schedule(table: MappedTable) -> TableSchedule:
     return TableSchedule(rows, types, times, fs, processes)
 
 
-def _read_processes(table: MappedTable) -> list[int]:
+def _read_processes(table: MappedTable) -> list[ProcessId]:
     """Return each row's process number, assigning numbers if the table has names or none."""
     if "process" not in table.field_columns:
         table.notes.append("no `process` column: assuming one process per operation")
         return list(table.data.rows)
     names = table.get_text_column("process")
-    numbers = {name: i for i, name in enumerate(dict.fromkeys(names))}
+    clients = [name for name in dict.fromkeys(names) if name not in NON_CLIENTS]
+    numbers: dict[str, ProcessId] = {name: i for i, name in enumerate(clients)}
     if "" in numbers:
         raise table.row_error(names.index(""), f"{table.field_columns['process']} is empty")
     if all(map(_PROCESS_NUMBER.fullmatch, numbers)):
@@ -82,11 +83,11 @@ def _read_processes(table: MappedTable) -> list[int]:
         table.notes.append(
             f"process {join_truncated((f'{i} is {name}' for name, i in numbers.items()), 10)}"
         )
-    return list(map(numbers.__getitem__, names))
+    return list(map(numbers.get, names, names))
 
 
 def _order_by_time(
-    table: MappedTable, processes: Sequence[int], times: Sequence[tuple[int, int]]
+    table: MappedTable, processes: Sequence[ProcessId], times: Sequence[tuple[int, int]]
 ) -> list[int]:
     """Return the row indices, sorted by their `(start, end)` times.
 
@@ -96,7 +97,7 @@ def _order_by_time(
         HistoryError: If the file is unsorted and two instantaneous operations of one process
             have the same time.
     """
-    last_start: dict[int, int] = {}
+    last_start: dict[ProcessId, int] = {}
     increases = False
     decreases = False
     for process, (start, _) in zip(processes, times, strict=True):
@@ -113,7 +114,7 @@ def _order_by_time(
     if not is_unsorted or "start" not in table.field_columns:
         return order
 
-    first_by_interval: dict[tuple[int, int, int], int] = {}
+    first_by_interval: dict[tuple[ProcessId, int, int], int] = {}
     for row in order:
         other = first_by_interval.setdefault((processes[row], *times[row]), row)
         if other != row and times[row][0] == times[row][1]:
@@ -129,7 +130,7 @@ def _order_by_time(
 def _schedule_operations(
     table: MappedTable,
     order: Sequence[int],
-    processes: list[int],
+    processes: list[ProcessId],
     starts: list[int],
     ends: list[int | None],
 ) -> tuple[list[int], list[str], list[int]]:
@@ -156,7 +157,7 @@ def _schedule_operations(
     times = list[int]()
     rows[::2] = rows[1::2] = list(order)
     types[1::2] = take_rows(outcomes, order)
-    last_completion: dict[int, int] = {}  # By process.
+    last_completion: dict[ProcessId, int] = {}  # By process.
     for row in order:
         process = processes[row]
         start = starts[row]
@@ -164,7 +165,7 @@ def _schedule_operations(
         if end is not None and end < start:
             raise table.row_error(row, "the operation ends before it starts")
         previous = last_completion.get(process)
-        if previous and times[previous] > start:
+        if previous and times[previous] > start and process not in NON_CLIENTS:
             if types[previous] != INFO:
                 raise table.row_error(
                     row,

@@ -1,4 +1,4 @@
-"""The cells of a CSV or span file, stored by column."""
+"""The cells of a file, stored by column."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ class HistoryTable(Struct, frozen=True):
         unstripped: The original cells of the columns that had surrounding whitespace.
         notes: The assumptions made while reading the file.
         is_spans: Whether the rows are spans, whose cells are JSON values instead of strings.
+        records: If the cells are values from JSON or EDN, the original form of each row.
     """
 
     source: str
@@ -30,6 +31,12 @@ class HistoryTable(Struct, frozen=True):
     unstripped: dict[str, list[str]] = {}
     notes: tuple[str, ...] = ()
     is_spans: bool = False
+    records: Sequence[dict[str, Any]] = ()
+
+    @property
+    def is_typed(self) -> bool:
+        """Whether the cells have types, and so need no parsing."""
+        return bool(self.records)
 
     @property
     def rows(self) -> range:
@@ -46,9 +53,9 @@ class HistoryTable(Struct, frozen=True):
             {name: take_rows(column, rows) for name, column in group.items()}
             for group in (self.columns, self.unstripped)
         )
-        return replace(
-            self, lines=take_rows(self.lines, rows), columns=columns, unstripped=unstripped
-        )
+        lines = take_rows(self.lines, rows)
+        records = take_rows(self.records, rows) if self.records else ()
+        return replace(self, lines=lines, columns=columns, unstripped=unstripped, records=records)
 
 
 def take_rows(column: Sequence[Any], rows: Iterable[int]) -> list[Any]:

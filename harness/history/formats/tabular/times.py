@@ -85,7 +85,8 @@ def read_time_column(table: MappedTable, field: str, unit: int, rows: Sequence[i
 
     A plain number is multiplied by `unit`, which is in nanoseconds.
     """
-    cells = take_rows(table.get_column(field), rows)
+    column = table.get_text_column(field) if table.data.is_typed else table.get_column(field)
+    cells = take_rows(column, rows)
     times = parse_time_column(cells, unit)
     if None not in times:
         return times

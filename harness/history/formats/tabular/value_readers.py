@@ -32,6 +32,8 @@ def _create_value_reader(
 ) -> Callable[[int], Any]:
     """Return a function that gives the value of a row's cell for a field such as "value"."""
     cells = table.get_column(field)
+    if table.data.is_typed:
+        return cells.__getitem__
     mode = table.mapping.settings.get("values")
     if mode == "text" or field not in table.field_columns:
         texts = table.data.unstripped.get(table.field_columns.get(field, ""), cells)

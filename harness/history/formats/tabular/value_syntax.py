@@ -48,6 +48,8 @@ class ValueSyntax(Struct, frozen=True):
 
 def infer_value_syntax(table: MappedTable, schedule: TableSchedule) -> ValueSyntax:
     """Infer what `--columns values=` leaves open, and restore significant whitespace in `table`."""
+    if table.data.is_typed:
+        return ValueSyntax(TableDialect())
     mode = table.mapping.settings.get("values")
     if mode in ("text", "json"):
         return ValueSyntax(infer_table_dialect(table, schedule.fs))
@@ -129,7 +131,7 @@ def find_possible_nulls(
 ) -> tuple[str, ...]:
     """Return the most frequent words that were read as text, but may mean null."""
     settings = table.mapping.settings
-    if "null" in settings or settings.get("values") in ("text", "json"):
+    if table.data.is_typed or "null" in settings or settings.get("values") in ("text", "json"):
         return ()
     counts = Counter(
         table.get_text_column("output" if "output" in table.field_columns else "value")
@@ -177,7 +179,7 @@ def _find_text_numerals(
             for numeral in iter_numerals(part):
                 written.setdefault((key, parse_numeral(numeral), role), set()).add(str(numeral))
 
-    table.map_rows(collect_spellings, "f", "key", "type", *VALUE_FIELDS)
+    table.map_rows(collect_spellings, "f", "key", "phase", "type", *VALUE_FIELDS)
 
     arithmetic_keys = _find_arithmetic_keys(table, schedule, parser)
     labels: dict[str, set[str]] = {}

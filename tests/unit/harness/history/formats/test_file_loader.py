@@ -240,7 +240,7 @@ EDN_INVOKE = "{:process 0, :type :invoke, :f :read}\n"
         ("; nothing\n", ":1: the file contains only blank lines and comments"),
         (b"\x7fELF\x02\x01\x00\xff\xfe", ":1: not text: contains a NUL byte"),
         (b"{:a 1}\n\x00\x00", ":2: not text: contains a NUL byte"),
-        (b'{"index":0}\n\xff\xfe\n', ":1: "),
+        (b'{"index":0}\n\xff\xfe\n', ":2: "),
         ("hello world\n", ":1: not a history: expected JSON, EDN, CSV or a jepsen.log"),
         (EDN_INVOKE + "{:process 0, :type :ok, :f", ":2: unexpected end of file in"),
         (EDN_INVOKE + "{:process 0, :type :done, :f :read}", ":2: type is 'done'"),
@@ -253,7 +253,10 @@ EDN_INVOKE = "{:process 0, :type :invoke, :f :read}\n"
             ":2: process 1 completes 'read' as ok, but has",
         ),
         ("{:process 0, :type :invoke}", ":1: this operation has no :f field"),
-        ('{:process "a", :type :invoke, :f :read}', ":1: process is 'a'"),
+        (
+            '{:process 0, :type :invoke, :f :read} {:process "a", :type :invoke, :f :read}',
+            ":1: process is 'a'",
+        ),
         ("{:process 1.5, :type :invoke, :f :read}", ":1: process is 1.5"),
         ("[1 2]", ":1: not a map: '1'"),
         (
@@ -415,15 +418,15 @@ def test_only_client_times_decide_whether_a_history_is_timed(
 def test_history_without_a_value_field_is_an_error(tmp_path: Path, file_format: str) -> None:
     rows: list[dict[str, Any]] = [
         {"time": 0, "process": "nemesis", "type": "info", "f": "kill", "value": "n1"},
-        {"time": 1, "process": 0, "type": "invoke", "f": "write", "input": 1, "host": "a"},
+        {"time": 1, "process": 0, "type": "invoke", "f": "write", "body": 1, "host": "a"},
         {"time": 2, "process": 0, "type": "ok", "f": "write"},
     ]
     path = write_history(tmp_path, encode_rows(file_format, rows))
     with pytest.raises(HistoryError) as error:
         load(path)
-    message = f"{path}:2: no operation has the field 'value'; unknown fields here: 'input', 'host'"
-    assert str(error.value) == message
-    del rows[1]["input"], rows[1]["host"]
+    message = f"{path}:2: no operation has the field 'value'; unknown fields here: 'body', 'host'"
+    assert str(error.value) == f"{message}. Specify it with --columns value=NAME"
+    del rows[1]["body"], rows[1]["host"]
     with pytest.raises(HistoryError, match=r":2: no operation has the field 'value' \(write null"):
         load(write_history(tmp_path, encode_rows(file_format, rows)))
 

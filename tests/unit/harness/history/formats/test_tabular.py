@@ -257,7 +257,7 @@ def test_values_can_be_read_as_strings() -> None:
         ("client,op,status\n1,read,ok", "", "h:2: a completion has no invocation"),
         ('{"resourceSpans": []}\n{"resourceSpans": [', "", "h:2: invalid or truncated JSON"),
         ('{"resourceSpans": [3]}', "", "h:1: invalid OpenTelemetry spans"),
-        ('{"process": 0, "type": "invoke", "f": "read"}', "f=op", "applies only to CSV files"),
+        ('{"process": 0, "type": "invoke", "f": "read"}', "f=op", "'op' was not found"),
     ],
 )
 def test_invalid_input_gives_a_descriptive_error(text: str, columns: str, message: str) -> None:
