@@ -34,7 +34,7 @@ def build(*, nodes, rng):
     return replace(workload, generator=limit(20_000, workload.generator))
 """
 # Older versions know only this spelling of `rate: unlimited`.
-UNLIMITED = {"rate": 0, "time_limit": "5m", "workload": "counted_workload:build"}
+UNLIMITED = {"rate": "unlimited", "time_limit": "5m", "workload": "counted_workload:build"}
 CASES: dict[str, dict[str, object] | None] = {
     "demos": None,
     "craq-unlimited": {"system": "craq", **UNLIMITED},

@@ -395,11 +395,6 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
     A concurrency such as "2n" is multiplied by the node count. With services, `nodes` is the sum of
     their replicas.
     """
-    if isinstance(values.get("concurrency"), ClientsPerNode):
-        values["concurrency"] *= values.get("nodes", _DEFAULT_NODES)
-        if values["concurrency"] > MAX_CLIENTS:
-            message = f"expected {MAX_CLIENTS} or less, got {values.pop('concurrency')}"
-            yield OptionError(("concurrency",), message, OptionCode.OUT_OF_RANGE)
     if values["system"].name == SERVICES:
         services = values["system"].options.get("services")
         count = count_service_nodes(services)
@@ -413,6 +408,17 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
     if values["system"].name == COMPOSE and values.get("nodes", _DEFAULT_NODES) != _DEFAULT_NODES:
         message = "does not apply to a Compose file; set `replicas` in the system's `services`"
         yield OptionError(("nodes",), message, OptionCode.CONFLICT)
+
+    if isinstance(values.get("concurrency"), ClientsPerNode):
+        clients = values.pop("concurrency") * values.get("nodes", _DEFAULT_NODES)
+        if values["system"].name == COMPOSE:
+            message = "a number per node does not apply to a Compose file; give the total number"
+            yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
+        elif clients > MAX_CLIENTS:
+            message = f"expected {MAX_CLIENTS} or less, got {clients}"
+            yield OptionError(("concurrency",), message, OptionCode.OUT_OF_RANGE)
+        else:
+            values["concurrency"] = clients
 
 
 def count_service_nodes(services: Any) -> int:

@@ -168,7 +168,7 @@ def _parse_rate(rate: float | str) -> float:
     if isinstance(rate, str):
         message = f"expected a number of operations per second or unlimited, got {rate!r}"
         raise OptionError((), message, OptionCode.WRONG_TYPE)
-    if rate and rate < MIN_RATE:
+    if rate < MIN_RATE:
         message = f"expected unlimited, or at least {MIN_RATE} per second, got {rate}"
         raise OptionError((), message, OptionCode.OUT_OF_RANGE)
     return float(rate)
@@ -241,7 +241,7 @@ _Rate = Annotated[
     float,
     ScalarType(
         "a number or unlimited",
-        {"type": ["number", "string"], "minimum": 0, "pattern": "^unlimited$"},
+        {"type": ["number", "string"], "minimum": MIN_RATE, "pattern": "^unlimited$"},
         _parse_rate,
         lambda rate: "unlimited" if rate == UNLIMITED_RATE else rate,
     ),
@@ -520,8 +520,7 @@ class Plan(PlanDocument):
         """
         if self.rate is None:
             return workload_rate or DEFAULT_RATE
-        # Runs that were saved before there was a default rate have 0, and must replay unchanged.
-        return self.rate or workload_rate or UNLIMITED_RATE
+        return self.rate
 
     @property
     def final_read_delay(self) -> Nanos:

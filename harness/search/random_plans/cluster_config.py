@@ -165,7 +165,7 @@ def _scale_load(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> Re
     factor = log_uniform(rng, 0.5, 2)
     rate = plan.rate
     if rate and rate != UNLIMITED_RATE:
-        rate = round(rate * factor) or rate  # A rate of 0 would be unlimited.
+        rate = round(rate * factor) or rate  # A rate of 0 is invalid.
     return try_changes(current, concurrency=round(plan.concurrency * factor), rate=rate)
 
 

@@ -37,6 +37,8 @@ from weaklink.nemesis.network import PartitionNemesis, PartitionOptions, partiti
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]
 
 THREE_GROUPS = "fault: partition, groups: [[n1, n2], [n3, n4], [n5]], at: 1s, duration: 2s"
+GET_HOME = {"operations": {"home": {"get": "/"}}}
+WEB_SERVER = ["python3", "-m", "http.server", "{client}"]
 
 
 @pytest.fixture(autouse=True)
@@ -243,7 +245,7 @@ def test_default_rate_is_bounded() -> None:
 
 @pytest.mark.parametrize(
     ("rate", "built_in", "custom"),
-    [(None, 100, 20), (0.0, UNLIMITED_RATE, 20), ("unlimited", UNLIMITED_RATE, UNLIMITED_RATE)],
+    [(None, 100, 20), (0.5, 0.5, 0.5), ("unlimited", UNLIMITED_RATE, UNLIMITED_RATE)],
 )
 def test_saved_plan_keeps_its_rate(rate: Any, built_in: float, custom: float) -> None:
     saved = load_plan(yaml.safe_load(dump_plan(make_plan(rate=rate))))
@@ -299,3 +301,24 @@ def test_unknown_plan_leads_to_related_plans(
     make_plan()
     assert main(["validate", name]) != 0
     assert hint in capsys.readouterr().err
+
+
+def list_error_paths(fault: str = "", **keys: Any) -> list[str]:
+    with pytest.raises(PlanError) as raised:
+        make_plan(fault, **keys)
+    return [issue.path for issue in raised.value.issues]
+
+
+@pytest.mark.parametrize("rate", [0, 0.0, -1])
+def test_rate_must_be_positive(rate: float) -> None:
+    assert list_error_paths(rate=rate) == ["rate"]
+
+
+def test_clients_per_node_count_the_replicas_of_services() -> None:
+    system = {"services": {"api": {"command": WEB_SERVER, "replicas": 7}}}
+    assert make_plan(system=system, workload=GET_HOME, concurrency="2n").concurrency == 14
+
+
+def test_clients_per_node_are_refused_for_a_compose_file() -> None:
+    system = {"compose": "compose.yaml"}
+    assert "concurrency" in list_error_paths(system=system, workload=GET_HOME, concurrency="2n")
