@@ -49,6 +49,27 @@ from weaklink.harness.runner.building.system_config import (
 )
 from weaklink.systems import get_system_traits
 
+# The checks that a run may perform although neither its plan nor its workload names them.
+AUTOMATIC_CHECKS = frozenset(
+    {
+        "assertions",
+        "availability",
+        "completeness",
+        "convergence",
+        "corruption",
+        "effects",
+        "evidence",
+        "faults-applied",
+        "invariants",
+        "liveness",
+        "logs",
+        "node-crashes",
+        "operation-assertions",
+        "single-leader",
+        "stats",
+    }
+)
+
 
 def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
     """Yield an error for each way in which a workload conflicts with the system or the plan."""
@@ -444,6 +465,8 @@ def check_checkers(
             message = f"unknown checker {name!r}: {suggest_spelling(name, set(REGISTRY))}"
             yield OptionError(("checkers", i), message, OptionCode.UNKNOWN_NAME)
 
+    yield from _check_unique_names(plan, workload, properties)
+
     running = _list_running_checks(plan, workload, system, properties)
     for name, verdict in plan.expect.items():
         path = ("expect", name)
@@ -459,6 +482,36 @@ def check_checkers(
                 "set `thresholds: {all_faults_applied: false}`"
             )
             yield OptionError(path, message, OptionCode.INVALID_VALUE)
+
+
+def _check_unique_names(
+    plan: Plan, workload: Workload | None, properties: Sequence[str]
+) -> Iterator[OptionError]:
+    """Yield an error for each of the user's checks that has the name of another check.
+
+    Verdicts are stored by name, so one of the two would be lost.
+    """
+    checks: list[tuple[OptionPath, str, str]] = []
+    if workload:
+        names = sorted(workload.checkers.keys() - {"availability"})  # It may bring its own.
+        checks += [(("workload",), name, "the workload's checker") for name in names]
+    for index, reference in enumerate(plan.checkers):
+        if is_import_path(reference):
+            checks.append((("checkers", index), short_name(reference), f"the checker {reference}"))
+    listed_names = [entry.get("name") for entry in plan.properties]
+    for name in properties:
+        path: OptionPath = ("workload",)  # Its module defines the other properties.
+        if name in listed_names:
+            path = ("properties", listed_names.index(name), "name")
+        checks.append((path, name, "a property"))
+
+    added = {name for name in plan.checkers if not (workload and name in workload.checkers)}
+    owners = dict.fromkeys(AUTOMATIC_CHECKS | added, "a built-in check")
+    for path, name, owner in checks:
+        if name in owners:
+            message = f"{owner} has the same name as {owners[name]}, {name!r}: rename it"
+            yield OptionError(path, message, OptionCode.CONFLICT)
+        owners.setdefault(name, owner)
 
 
 def _list_running_checks(

@@ -127,15 +127,17 @@ def test_plan_in_code_accepts_classes_and_functions(weaklink: RunPlanFixture) ->
     )
 
 
-def test_custom_checker_may_share_name_with_builtin(weaklink: RunPlanFixture) -> None:
+def test_only_a_workloads_availability_replaces_a_builtin(weaklink: RunPlanFixture) -> None:
     plan = {
         **PLAN,
         "system": ToyWithoutStateDump,
         "workload": workload_with_custom_checker,
         "checkers": [convergence],
     }
-    results = weaklink(plan).results
-    assert results["convergence"].verdict == "valid"
+    with pytest.raises(PlanError) as raised:
+        weaklink(plan)
+    assert [issue.path for issue in raised.value.issues] == ["checkers.0"]
+    results = weaklink({**plan, "checkers": []}).results
     assert not results["availability"].data  # The built-in checker would report metrics.
 
 

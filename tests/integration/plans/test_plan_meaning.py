@@ -25,6 +25,7 @@ from weaklink.harness.contracts.nemesis import ClusterView, Role
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
+from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.plans.plan_description import describe_plan
@@ -322,3 +323,20 @@ def test_clients_per_node_count_the_replicas_of_services() -> None:
 def test_clients_per_node_are_refused_for_a_compose_file() -> None:
     system = {"compose": "compose.yaml"}
     assert "concurrency" in list_error_paths(system=system, workload=GET_HOME, concurrency="2n")
+
+
+@pytest.mark.parametrize("name", ["linearizable", "revisions", "other", *AUXILIARY_CHECKS])
+def test_checker_cannot_replace_another_check(name: str) -> None:
+    checkers = ["revisions", "linearizable:other"]
+    make_plan(checkers=checkers)
+    assert list_error_paths(checkers=[*checkers, f"mine:{name}"]) == ["checkers.2"]
+
+
+@pytest.mark.parametrize("name", ["operation-assertions", "other", "availability", "logs"])
+def test_property_cannot_replace_another_check(name: str) -> None:
+    assert list_error_paths(
+        system={"services": {"api": {"command": WEB_SERVER}}},
+        workload=GET_HOME,
+        checkers=["mine:other"],
+        properties=[{"name": name, "always": {"get": "/count", "expect": 0}}],
+    ) == ["properties.0.name"]
