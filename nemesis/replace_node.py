@@ -31,6 +31,12 @@ from weaklink.nemesis.rolling_restart import (
     make_restart_nemesis,
 )
 
+MIN_MEMBERS = 3
+TOO_FEW_MEMBERS = (
+    f"`replace` requires at least {MIN_MEMBERS} members: it stops one, and the others must be a "
+    "majority to replace it"
+)
+
 
 class ReplaceNemesis:
     """Stops nodes (`replace`), and swaps each for a new member (`replaced`).
@@ -57,6 +63,9 @@ class ReplaceNemesis:
         """
         planned = self._restart.plan_actions(op, view, rng)
         if op.f == "replace":
+            if len(view.members or view.nodes) < MIN_MEMBERS:  # Another fault has removed some.
+                self._restart.skip_reason = TOO_FEW_MEMBERS
+                return ()
             down = [
                 node for node in view.nodes if node not in view.up or node in view.in_transition
             ]

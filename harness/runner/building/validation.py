@@ -293,7 +293,20 @@ def check_fault(
         yield OptionError((*path, *error.path), error.message, error.code)
     target_errors = list(_check_targets(path, fault, nemesis, system))
     yield from target_errors
-    if fault.name == CORRUPT_FILE and not (target_errors or fault.options.get("allow_outage")):
+    if not (target_errors or missing):
+        yield from _check_majority_survives(path, fault, system)
+
+
+def _check_majority_survives(
+    path: OptionPath, fault: ComponentSpec, system: System
+) -> Iterator[OptionError]:
+    """Yield an error if a fault would take away a majority that the system cannot regain."""
+    if fault.name == "replace":
+        from weaklink.nemesis.replace_node import MIN_MEMBERS, TOO_FEW_MEMBERS
+
+        if len(system.nodes) < MIN_MEMBERS:
+            yield OptionError(path, TOO_FEW_MEMBERS, OptionCode.CONFLICT)
+    if fault.name == CORRUPT_FILE and not fault.options.get("allow_outage"):
         from weaklink.nemesis.file_corruption import exceeds_minority
 
         if exceeds_minority(fault.options, system):

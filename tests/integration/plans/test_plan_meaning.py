@@ -340,3 +340,16 @@ def test_property_cannot_replace_another_check(name: str) -> None:
         checkers=["mine:other"],
         properties=[{"name": name, "always": {"get": "/count", "expect": 0}}],
     ) == ["properties.0.name"]
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_replacement_that_leaves_no_majority_is_refused(nodes: int) -> None:
+    paths = list_error_paths("fault: replace", system="etcd", driver="live", nodes=nodes)
+    assert paths == ["nemesis.0"]
+
+
+def test_generated_replacements_leave_a_majority() -> None:
+    bases = [make_plan(system="etcd", driver="live", nodes=nodes) for nodes in (2, 3)]
+    plans = [generate_plan(bases, seed) for seed in range(100)]
+    sizes = {plan.nodes for plan in plans for fault in plan.nemesis if fault.name == "replace"}
+    assert min(sizes) == 3

@@ -49,3 +49,10 @@ def test_failed_replacements_do_not_stop_further_members():
     assert cluster.is_healed
     first, retry, *_ = (action for action in cluster.actions if isinstance(action, RunAdminOp))
     assert first.op.node != retry.op.node
+
+
+def test_no_member_is_stopped_while_only_two_remain():
+    cluster = FakeFaultCluster(3)
+    cluster.members = ("n1", "n2")
+    run_fault_packages(cluster, [make_fault_package("replace", targets="n1", at="1s")], 9 * SECOND)
+    assert not cluster.actions
