@@ -53,7 +53,6 @@ class ErrorCode(StrEnum):
     TOO_FEW_RECORDS = "too-few-records"
     NETWORK_FAULTS_UNAVAILABLE = "network-faults-unavailable"
     DISK_FAULTS_UNAVAILABLE = "disk-faults-unavailable"
-    CLOCK_FAULTS_UNAVAILABLE = "clock-faults-unavailable"
     MOUNT_FAILED = "mount-failed"
     MOUNT_BUSY = "mount-busy"
 

@@ -299,6 +299,8 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
         host_services: Services on the local machine that nodes use, such as "127.0.0.1:5432".
         cwd: The resolved path of a local directory in which the nodes run. They see a private
             version of it. If it is empty, each node runs in its own directory.
+        cwd_programs: The paths of the programs that nodes start in `cwd`. Unlike `requirements`,
+            they may be built during the run.
         uploads: The absolute paths of local files and directories that are copied to SSH hosts,
             in addition to `cwd`. See `NodeAddress.upload_directory`.
         role_timeout_s: How long a query for a node's role may take, in seconds.
@@ -320,10 +322,15 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     share_localhost: bool = False
     host_services: tuple[str, ...] = ()
     cwd: str = ""
+    cwd_programs: tuple[str, ...] = ()
     uploads: tuple[str, ...] = ()
     role_timeout_s: float = 1.0
     role_interval_s: float = 0.0
     uses_https: bool = False
+
+    def list_programs(self) -> list[str]:
+        """Return the names or paths of all files that a node is known to need, and may execute."""
+        return [*(requirement.name for requirement in self.requirements), *self.cwd_programs]
 
 
 class ClientSettings(Struct, frozen=True, kw_only=True):

@@ -177,11 +177,10 @@ class ProgramSystem(ExternalSystem):
         has_bootstrap_node = options.join or options.bootstrap_command
         commands = (self._command, self._resolve_command(options.bootstrap_command))
         programs = [command[0] for command in commands if command]
+        cwd_programs = [program for program in programs if self._cwd and "/" in program]
         self.node_settings = NodeSettings(
             requirements=tuple(
-                HostRequirement(program)
-                for program in programs
-                if not (self._cwd and "/" in program)
+                HostRequirement(program) for program in programs if program not in cwd_programs
             ),
             backup_requirements=tuple(
                 HostRequirement(program)
@@ -200,6 +199,7 @@ class ProgramSystem(ExternalSystem):
             share_localhost=True,
             host_services=tuple(options.host_services),
             cwd=self._cwd,
+            cwd_programs=tuple(str(Path(self._cwd, program)) for program in cwd_programs),
             uploads=self._list_uploads(),
             uses_https=self._uses_https,
         )

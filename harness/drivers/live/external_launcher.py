@@ -99,11 +99,7 @@ class ExternalLauncher:
             return server
         spec = self.operator.get_system(member.name).launch(*self._get_layout(member))
         check_return_type(spec, service, "launch", LaunchSpec)
-        programs = [
-            requirement.name
-            for requirement in service.node_settings.requirements
-            if "/" not in requirement.name
-        ]
+        programs = service.node_settings.list_programs()
         prefix = await self._disks.mount(member)
         environment = {
             **spec.environment,

@@ -3,7 +3,7 @@
 The library (native/faketime.c) adds the offset in a control file to the time that a program reads.
 It is loaded only if the plan has clock faults. It works for programs that get the time from libc,
 such as the JVM, Python and Redis. Go programs such as etcd bypass libc, and statically linked
-programs load no library, so both are rejected.
+programs load no library, so a clock fault on either is refused.
 
 A second library (native/reuseport.c) lets programs share their ports with the controller; see
 port_reservation.py.
@@ -17,11 +17,17 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import ActionResult, ClockAction, Nemesis, has_clock_faults
+from weaklink.harness.contracts.nemesis import (
+    ActionResult,
+    ClockAction,
+    Nemesis,
+    ResetClock,
+    has_clock_faults,
+)
 from weaklink.harness.drivers.live import clock_disk_faults, clocks_and_timers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ClockReading
@@ -51,6 +57,7 @@ class ExternalClocks:
 
     def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:
         self._needs_preload = has_clock_faults(nemesis) and not capabilities.controls_clocks
+        self._unsupported_reasons: dict[str, str] = {}  # By node.
 
     async def prepare_environment(
         self, member: ClusterMember, programs: Sequence[str]
@@ -60,21 +67,24 @@ class ExternalClocks:
         `programs` are the executables whose clock must be changed.
 
         Raises:
-            InfrastructureError: If one of the node's `programs` does not support clock faults.
+            InfrastructureError: If the library cannot be built.
         """
         if not self._needs_preload:
             return {}
 
-        environment: dict[str, str] = {}
-        for program in programs:
-            try:
-                environment |= await member.host.call(prepare_faketime, member.directory, program)
-            except InfrastructureError as error:
-                raise error.with_context(f"node {member.name}", node=member.name) from None
-        return environment
+        # Validation cannot examine a program that is on another host, or is built during the run.
+        call = member.host.call
+        self._unsupported_reasons[member.name] = await call(explain_fixed_clock, programs)
+        try:
+            return await call(prepare_faketime, member.directory)
+        except InfrastructureError as error:
+            raise error.with_context(f"node {member.name}", node=member.name) from None
 
     async def set_clock(self, action: ClockAction, member: ClusterMember) -> ActionResult:
         """Shift, strobe or reset a program's clock, and check that the program sees the change."""
+        reason = self._unsupported_reasons.get(member.name)
+        if reason and not isinstance(action, ResetClock):
+            return ActionResult(False, reason)
 
         async def read_clock() -> ClockReading:
             return await _wait_for_clock_read(member)
@@ -111,21 +121,14 @@ async def _wait_for_clock_read(member: ClusterMember) -> ClockReading:
     raise TimeoutError
 
 
-def prepare_faketime(node_dir: str, program: str) -> dict[str, str]:
-    """Return the environment variables that make `program` use a node's clock control file.
+def prepare_faketime(node_dir: str) -> dict[str, str]:
+    """Return the environment variables that make a program use a node's clock control file.
 
     Creates the file, and builds the library on first use. Runs on the node's host.
 
     Raises:
-        InfrastructureError: If the library cannot affect the program, or cannot be built.
+        InfrastructureError: If the library cannot be built.
     """
-    reason = preload_unsupported_reason(program)
-    if reason:
-        raise InfrastructureError(
-            f"cannot change the clock of {program}: {reason}",
-            code=ErrorCode.CLOCK_FAULTS_UNAVAILABLE,
-            program=program,
-        )
     library = ensure_built("faketime.c", shared=True)
     path = Path(node_dir) / clocks_and_timers.CLOCK_CONTROL_FILE
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -154,22 +157,50 @@ def read_clock_stats(node_dir: str) -> list[int]:
     return [counters[READ_COUNT_SLOT], counters[LAST_OFFSET_SLOT]]
 
 
-def preload_unsupported_reason(program: str) -> str:
-    """Return why faketime cannot affect a program, or "" if it can.
+def explain_fixed_clock(programs: Sequence[str]) -> str:
+    """Return why the clock of one of `programs` cannot be changed, or "" if no reason is known.
 
-    For a script, its interpreter is examined.
+    The programs are only read. For a script, its interpreter is examined. Files that are missing,
+    unreadable or not executable are ignored.
     """
+    for program in programs:
+        subject = "it"
+        data = _read_executable(program)
+        if data.startswith(b"#!"):
+            interpreter = _parse_interpreter(data)
+            subject = f"its interpreter {interpreter}"
+            data = _read_executable(interpreter)
+        if not data.startswith(_ELF_MAGIC):
+            continue
+        prefix = f"the clock of {program} cannot be moved: {subject}"
+        if _GO_BUILDINFO_MAGIC in data:
+            return f"{prefix} is written in Go, and reads the clock without the C library"
+        with suppress(struct.error):  # The file is truncated, so it will fail to start.
+            if not _is_dynamically_linked(data):
+                return f"{prefix} is statically linked, so it ignores LD_PRELOAD"
+    return ""
+
+
+def _read_executable(program: str) -> bytes:
     path = which(program)
-    if path is None:
-        return "the program was not found"
-    data = Path(path).resolve().read_bytes()
-    if data.startswith(b"#!"):
-        interpreter = data.removeprefix(b"#!").split(maxsplit=1)[0]
-        return preload_unsupported_reason(interpreter.decode(errors="replace"))
-    if _GO_BUILDINFO_MAGIC in data:
-        return "the program is written in Go, and reads the time without libc"
-    if not _is_dynamically_linked(data):
-        return "the program is statically linked, so it ignores LD_PRELOAD"
+    if path is None or not Path(path).is_file():
+        return b""
+    try:
+        return Path(path).read_bytes()
+    except OSError:
+        return b""
+
+
+def _parse_interpreter(script: bytes) -> str:
+    """Return the program that the `#!` line of a script names, or "" if it names none.
+
+    >>> _parse_interpreter(b"#!/usr/bin/env -S DEBUG=1 yaegi run")
+    'yaegi'
+    """
+    line, _, _ = script.removeprefix(b"#!").partition(b"\n")
+    for word in line.decode(errors="replace").split():
+        if Path(word).name != "env" and not word.startswith("-") and "=" not in word:
+            return word
     return ""
 
 

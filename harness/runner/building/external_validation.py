@@ -17,7 +17,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.steps import DISK
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.fault_kinds import iter_known_faults
 
 
@@ -57,8 +57,7 @@ def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     name = system.name
     disk_backend = plan.driver_options.get("disk_backend")
     for path, fault, kind in iter_known_faults(plan):
-        if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
-            message = f"the clock of {name!r} cannot be moved: {reason}"
+        if kind == "clock" and (message := _explain_no_clock_faults(plan, fault, system)):
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if kind in ("http", "reset") and (problem := _explain_no_relays(plan, system)):
             message = f"in a live run, this fault needs TCP relays, which {problem}"
@@ -74,6 +73,23 @@ def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
                 f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
+
+def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalSystem) -> str:
+    """Return why the clock of one of a fault's targets cannot be changed, or "" if all can."""
+    from weaklink.harness.drivers.live.faketime import explain_fixed_clock
+    from weaklink.nemesis.target import find_representative_nodes
+
+    if isinstance(system, SupportsContainers):  # Its `unsupported_actions` have the reason.
+        return ""
+    is_live_here = not plan.driver.deterministic and plan.hosts in ("local", "namespaces")
+    for node in find_representative_nodes(fault.options, system):
+        service = system.service_of(node)
+        if reason := service.capabilities.clock_faults_unsupported_reason:
+            return f"the clock of {service.name!r} cannot be moved: {reason}"
+        if is_live_here and (reason := explain_fixed_clock(service.node_settings.list_programs())):
+            return reason
+    return ""
 
 
 def _check_containers(plan: Plan) -> Iterator[OptionError]:

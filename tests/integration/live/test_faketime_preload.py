@@ -16,7 +16,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.clocks_and_timers import write_clock_fault
 from weaklink.harness.drivers.live.faketime import (
-    preload_unsupported_reason,
+    explain_fixed_clock,
     prepare_faketime,
     read_clock_stats,
 )
@@ -63,7 +63,7 @@ def read_clocks(program: Path, environment: dict[str, str]) -> list[int]:
 def test_offset_shifts_wall_clock_but_not_monotonic_clock(
     program: Path, tmp_path: Path, offset: int
 ) -> None:
-    environment = prepare_faketime(str(tmp_path / "n1"), str(program))
+    environment = prepare_faketime(str(tmp_path / "n1"))
     assert abs(read_clocks(program, environment)[0] - time.time()) < 3
     write_clock_fault(environment["WEAKLINK_CLOCK"], offset, 0, 0)
     *walls, mono, ns = read_clocks(program, environment)
@@ -80,7 +80,7 @@ def test_running_python_process_sees_its_clock_jump_and_come_back(tmp_path: Path
         "for _ in sys.stdin:\n"
         "    print(time.time(), datetime.datetime.now().timestamp(), flush=True)\n"
     )
-    environment = prepare_faketime(str(tmp_path), sys.executable)
+    environment = prepare_faketime(str(tmp_path))
     with subprocess.Popen(
         [sys.executable, "-c", script],
         env={**os.environ, **environment},
@@ -106,7 +106,7 @@ def test_strobe_shows_both_times_and_never_delays_a_sleep(tmp_path: Path) -> Non
         "for _ in range(40):\n    seen.append(time.time()); time.sleep(0.003)\n"
         "print(max(seen) - min(seen), time.monotonic() - begun)\n"
     )
-    environment = prepare_faketime(str(tmp_path), sys.executable)
+    environment = prepare_faketime(str(tmp_path))
     write_clock_fault(environment["WEAKLINK_CLOCK"], 0, 100 * SECOND, 10 * MS)
     out = subprocess.run(
         [sys.executable, "-c", script],
@@ -118,29 +118,17 @@ def test_strobe_shows_both_times_and_never_delays_a_sleep(tmp_path: Path) -> Non
     assert 99 < spread < 110 and 0.12 <= elapsed_s < 10
 
 
-def test_programs_that_ignore_ld_preload_are_rejected(tmp_path: Path) -> None:
-    go = tmp_path / "go"
-    go.write_bytes(Path(sys.executable).resolve().read_bytes() + b"\xff Go buildinf:")
-    go.chmod(0o755)
-    assert "Go" in preload_unsupported_reason(str(go))
-    assert preload_unsupported_reason("no-such-program-here") == "the program was not found"
-    with pytest.raises(
-        InfrastructureError, match=r"cannot change the clock of .*: the program is written in Go"
-    ):
-        prepare_faketime(str(tmp_path / "n1"), str(go))
-
-
 @needs_cc
 def test_static_binary_is_rejected_and_script_uses_its_interpreter(
     program: Path, tmp_path: Path
 ) -> None:
     compiled = subprocess.run(["cc", "-static", "told.c", "-o", "static"], cwd=tmp_path)
     if compiled.returncode == 0:
-        assert "statically" in preload_unsupported_reason(str(tmp_path / "static"))
+        assert "statically" in explain_fixed_clock([str(tmp_path / "static")])
     script = tmp_path / "script"
     script.write_text(f"#!{program} -x\n")
     script.chmod(0o755)
-    assert preload_unsupported_reason(str(script)) == ""
+    assert explain_fixed_clock([str(script)]) == ""
 
 
 @needs_cc
@@ -188,4 +176,4 @@ def test_missing_compiler_error_has_install_hint(
     with pytest.raises(
         InfrastructureError, match=r"faketime\.c needs a C compiler: apt-get install gcc"
     ):
-        prepare_faketime(str(tmp_path / "n1"), sys.executable)
+        prepare_faketime(str(tmp_path / "n1"))

@@ -353,3 +353,35 @@ def test_generated_replacements_leave_a_majority() -> None:
     plans = [generate_plan(bases, seed) for seed in range(100)]
     sizes = {plan.nodes for plan in plans for fault in plan.nemesis if fault.name == "replace"}
     assert min(sizes) == 3
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        {"command": ["go-server"]},
+        {"command": ["bin/go-server"]},
+        {"command": ["./go-server"], "cwd": "bin"},
+        {"command": ["go-server", "bin/script"]},
+        {"command": ["bin/script"]},
+        {"command": ["bin/env-script"]},
+        {"etcd": {}},
+    ],
+)
+def test_clock_fault_is_refused_only_if_it_targets_a_go_program(
+    service: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    programs = {
+        "go-server": b"\x7fELF \xff Go buildinf:",
+        "script": f"#!{tmp_path}/bin/go-server\n".encode(),
+        "env-script": b"#!/usr/bin/env go-server\n",
+    }
+    Path("bin").mkdir()
+    for name, content in programs.items():
+        Path("bin", name).write_bytes(content)
+        Path("bin", name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
+    system = {"services": {"api": {"command": WEB_SERVER}, "store": service}}
+    keys: dict[str, Any] = {"system": system, "workload": GET_HOME, "driver": "live"}
+
+    assert list_error_paths("fault: bump-clock, targets: store", **keys) == ["nemesis.0"]
+    make_plan("fault: bump-clock, targets: api", **keys)
