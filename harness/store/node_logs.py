@@ -34,7 +34,10 @@ _ANSI_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 class LogLine(Struct, frozen=True, gc=False):
-    """A line of a node's log. `number` counts from 1. Lines written during startup have time 0."""
+    """A line of a node's log. `number` counts from 1.
+
+    Lines written during startup have time 0, and those during teardown that of the run's end.
+    """
 
     node: NodeId
     time: Nanos
@@ -165,11 +168,14 @@ class LogGrowthTracker:
                 if size > last_size:
                     samples.append((size, now))
 
-    def save(self) -> dict[NodeId, int | None]:
+    def save(self, end_time: Nanos) -> dict[NodeId, int | None]:
         """Write the recorded growth of each node's log to its log-times.json file.
 
         Sizes are saved as line counts, because redacting secrets later changes byte counts. Write
         errors are ignored, since only the timestamps are lost.
+
+        Args:
+            end_time: The time for lines that were written after the last poll, as nodes stopped.
 
         Returns:
             The last recorded line count of each node's log, or None if the log is unreadable.
@@ -187,6 +193,8 @@ class LogGrowthTracker:
                 last_size, _ = samples[-1]
                 ends_within_line = log[last_size - 1 : last_size] not in (b"", b"\n")
                 counts[node] = lines + 1 if ends_within_line else lines
+                if len(log) > last_size:
+                    line_samples.append((log.count(b"\n"), end_time))
                 if line_samples:
                     write_atomic(path.with_name(LOG_TIMES_FILE), msgspec.json.encode(line_samples))
         return counts

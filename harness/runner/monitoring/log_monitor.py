@@ -58,6 +58,7 @@ class LogMonitor:
         self._assertion_readers = [_AssertionReader(node, run_dir / node) for node in rules]
         self._poll_interval = max(MIN_POLL_INTERVAL, len(rules) * MS)
         self._last_poll: Nanos | None = None
+        self._end_time: Nanos = 0  # Later than every event so far.
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
         """Poll the nodes' log files, then start the wrapped interpreter and return its commands."""
@@ -85,6 +86,7 @@ class LogMonitor:
 
     def _poll_if_due(self, now: Nanos) -> None:
         """Read the nodes' new log output, unless the last poll was too recent."""
+        self._end_time = max(self._end_time, now + 1)
         if self._last_poll is None or now >= self._last_poll + self._poll_interval:
             self.poll(now)
 
@@ -105,7 +107,8 @@ class LogMonitor:
         disk.
         """
         events: list[Op] = []
-        for node, line_count in self._log_tracker.save().items():
+        end_time = max(self._end_time, self._last_poll or 0)
+        for node, line_count in self._log_tracker.save(end_time).items():
             events += find_forbidden_lines(self._run_dir, node, self._rules[node], line_count)
             if node in self._log_tracker.truncated_nodes and self._rules[node].forbid:
                 problem = (

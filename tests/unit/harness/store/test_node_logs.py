@@ -18,7 +18,7 @@ def test_line_is_timestamped_when_first_seen_complete(tmp_path: Path) -> None:
         tracker.poll(time)
     append_log(tmp_path, "n2", "c\ntorn")
     tracker.poll(9)
-    tracker.save()
+    tracker.save(10)
     assert read_all_logs(tmp_path) == [
         LogLine("n1", 0, 1, "a"),
         LogLine("n2", 5, 1, "b"),
@@ -46,7 +46,7 @@ def test_live_state_machine_lines_have_one_exact_timestamp(tmp_path: Path) -> No
     ]:
         append_log(tmp_path, "n1", text)
         tracker.poll(time)
-    tracker.save()
+    tracker.save(4_000_000_000)
     assert [(line.time, line.text) for line in read_all_logs(tmp_path)] == [
         (20_000_000, "starting"),
         (1_900_000_000, "no prefix"),
@@ -61,3 +61,17 @@ def test_symlinked_log_is_not_read(tmp_path: Path) -> None:
     (tmp_path / "run" / "n1").mkdir(parents=True)
     (tmp_path / "run" / "n1" / "node.log").symlink_to(tmp_path / "secret")
     assert read_all_logs(tmp_path / "run") == []
+
+
+def test_lines_of_the_teardown_appear_at_the_end_of_the_run(tmp_path: Path) -> None:
+    tracker = LogGrowthTracker(tmp_path, ["n1", "n2"])
+    append_log(tmp_path, "n1", "serving\n")
+    tracker.poll(7)
+    append_log(tmp_path, "n1", "stopping\n")
+    append_log(tmp_path, "n2", "torn")
+    assert tracker.save(35) == {"n1": 1, "n2": 0}  # They are not searched for forbidden patterns.
+    assert [(line.time, line.text) for line in read_all_logs(tmp_path)] == [
+        (7, "serving"),
+        (35, "stopping"),
+        (35, "torn"),
+    ]
