@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 SEARCHED_BYTES = 1 << 20
 _MAX_HEADLINE = 2_000
@@ -46,6 +47,31 @@ _REPORTS = (
         _MESSAGE_LINES,
     ),
 )
+
+# Stack traces that follow their message: Go's, Rust's, and those of Java and JavaScript.
+_LONG_TRACE = re.compile(
+    r"^(?:goroutine \d.*|runtime stack):\n"
+    r"(?:.*\n\t.*:\d+(?: .*)?\n"  # A function, and its file.
+    r"|(?:goroutine \d.*:|\tgoroutine running .*|\.\.\..*elided\.\.\.|\w+ +0x[0-9a-f]+|)\n)*"
+    r"|^stack backtrace:\n(?: +(?:\d+:|at) .*\n)*"
+    r"|^(?:[ \t]+at .*\n)+",
+    re.MULTILINE,
+)
+_KEPT_TRACE_LINES = 3
+
+
+def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
+    """Keep only the start of each stack trace, so that the tail of a log includes its message."""
+
+    def shorten(match: re.Match[str]) -> str:
+        trace = match[0].splitlines(keepends=True)
+        omitted = len(trace) - _KEPT_TRACE_LINES
+        if omitted <= 1:
+            return match[0]
+        return "".join(trace[:_KEPT_TRACE_LINES]) + f"\t... {omitted} more lines of stack trace\n"
+
+    text = "".join(f"{line}\n" for line in lines)
+    return _LONG_TRACE.sub(shorten, text).splitlines()
 
 
 def find_fatal_error(log: str) -> str:

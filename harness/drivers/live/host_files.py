@@ -11,10 +11,13 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from weaklink.harness.base.crash_log_parser import SEARCHED_BYTES, find_fatal_error
+from weaklink.harness.base.crash_log_parser import (
+    SEARCHED_BYTES,
+    find_fatal_error,
+    shorten_stack_traces,
+)
 from weaklink.harness.base.errors import truncate_middle
 
-TAIL_BYTES = 64 << 10  # How much of a log is read to find its last lines.
 READ_CHUNK_BYTES = 256 << 10
 
 
@@ -23,10 +26,11 @@ def read_tail(path: str, max_lines: int = 8) -> str:
     try:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - TAIL_BYTES))
-            lines = file.read(TAIL_BYTES).decode(errors="replace").splitlines()[-max_lines:]
+            file.seek(max(0, size - SEARCHED_BYTES))
+            lines = file.read(SEARCHED_BYTES).decode(errors="replace").splitlines()
     except OSError as error:
         return f"(cannot be read: {error.strerror})"
+    lines = shorten_stack_traces(lines)[-max_lines:]
     return "\n  ".join(["", *map(truncate_middle, lines)]) if lines else "(empty)"
 
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
+from weaklink.harness.base.crash_log_parser import shorten_stack_traces
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import (
     ErrorInfo,
@@ -403,7 +404,7 @@ def _convert_result(kind: str, name: str, result: CheckResult) -> SmokeStep:
 
 def _read_log_tails(directory: Path) -> dict[str, list[str]]:
     return {
-        node: lines
+        node: shorten_stack_traces(lines)[-LOG_TAIL_LINES:]
         for node in list_nodes_with_logs(directory)
-        if (lines := [line.text for line in read_node_log(directory, node)[-LOG_TAIL_LINES:]])
+        if (lines := [line.text for line in read_node_log(directory, node)])
     }
