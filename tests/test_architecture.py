@@ -8,7 +8,7 @@ import re
 import sys
 import tomllib
 from collections.abc import Iterable, Iterator
-from importlib.metadata import packages_distributions
+from importlib.metadata import packages_distributions, requires
 from pathlib import Path
 
 import grimp
@@ -20,6 +20,7 @@ from packaging.utils import canonicalize_name
 from tests.support.paths import ROOT, list_tracked_files
 from tests.support.text_matching import find_matches_on_own_text
 from weaklink.harness.base.kernels import KERNEL_MODULES
+from weaklink.harness.base.project_imports import RESERVED_MODULES
 
 PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
@@ -243,6 +244,26 @@ def find_undeclared_imports(paths: Iterable[Path], extras: Iterable[str]) -> dic
             if declared.isdisjoint(map(canonicalize_name, distributions)):
                 undeclared.setdefault(module, set()).add(path)
     return undeclared
+
+
+def test_modules_of_all_dependencies_are_reserved() -> None:
+    pending = find_requirements(["zookeeper", "redis", "nats", "rabbitmq", "compose", "cluster"])
+    names = set()
+    while pending:
+        requirement = pending.pop()
+        name = canonicalize_name(requirement.name)
+        applies = not requirement.marker or requirement.marker.evaluate({"extra": ""})
+        if applies and name not in names:
+            names.add(name)
+            pending += map(Requirement, requires(name) or ())
+    modules = {
+        module
+        for module, distributions in installed_distributions().items()
+        if names.intersection(map(canonicalize_name, distributions))
+    }
+    # Private names, such as those of compiled helpers, vary with the platform.
+    missing = modules - RESERVED_MODULES
+    assert not {name for name in missing if re.fullmatch(r"[A-Za-z]\w*(?<!__mypyc)", name)}
 
 
 def test_product_imports_are_declared() -> None:

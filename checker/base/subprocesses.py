@@ -8,6 +8,8 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from weaklink.harness.base.project_imports import make_import_variables
+
 
 def spawn_module(module: str, pass_fds: Sequence[int] = ()) -> subprocess.Popen[bytes]:
     """Start a Python process that runs `module.main()`, with piped stdin and stdout.
@@ -15,12 +17,11 @@ def spawn_module(module: str, pass_fds: Sequence[int] = ()) -> subprocess.Popen[
     The child inherits `sys.path` and the file descriptors `pass_fds`. It runs in a new session, so
     Ctrl-C reaches only the parent, which is responsible for stopping it.
     """
-    python_path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
     return subprocess.Popen(
-        [sys.executable, "-c", f"from {module} import main; main()"],
+        [sys.executable, "-P", "-c", f"from {module} import main; main()"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": python_path},
+        env={**os.environ, **make_import_variables()},
         start_new_session=True,
         pass_fds=pass_fds,
     )

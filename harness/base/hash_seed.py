@@ -10,8 +10,6 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 HASH_SEED_VARIABLE = "PYTHONHASHSEED"
 FIXED_HASH_SEED_ENV = {HASH_SEED_VARIABLE: "0"}
@@ -45,17 +43,6 @@ def reexec_with_fixed_hash_seed() -> None:
             **FIXED_HASH_SEED_ENV,
         }
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
-
-
-@contextmanager
-def fix_hash_seed_for_children() -> Iterator[None]:
-    """Set PYTHONHASHSEED=0 for the child processes that are started within the block."""
-    previous = os.environ.get(HASH_SEED_VARIABLE, "")
-    os.environ.update(FIXED_HASH_SEED_ENV)
-    try:
-        yield
-    finally:
-        _set_hash_seed_variable(previous)
 
 
 def _set_hash_seed_variable(value: str) -> None:

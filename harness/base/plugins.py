@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.project_imports import resolve_module_name
 
 # In a checkout, these subpackages look like top-level packages.
 SUBPACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
@@ -29,7 +30,7 @@ def import_object(import_path: str) -> Any:
     """
     module, _, name = import_path.partition(":")
     try:
-        return getattr(import_module(module), name)
+        return getattr(import_module(resolve_module_name(module)), name)
     except ModuleNotFoundError as error:
         hint = "" if module.startswith("weaklink.") else "; add its directory to PYTHONPATH"
         if Path(f"{error.name}.py").is_file():

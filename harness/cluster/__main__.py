@@ -10,7 +10,8 @@ if __name__ == "__main__":
     unshare.enter_user_namespace()  # This must precede any import that starts a thread.
     os.set_inheritable(int(sys.argv[1]), False)
     control = Connection(int(sys.argv[1]))
-    sys.path[:] = control.recv()  # The plan may name modules that only the test can import.
+    os.environ.clear()
+    os.environ.update(control.recv())  # Programs must inherit the test's own PYTHONPATH.
 
     from weaklink.harness.cluster.server import serve
 

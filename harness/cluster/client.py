@@ -27,6 +27,7 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.options import OptionErrors, convert_options
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, SessionCall, SessionReply
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -96,7 +97,7 @@ class Cluster(FaultInjector):
             cleanup.callback(self._save_logs)
             self._control = _start_server(cleanup)
             with suppress(OSError):  # `_receive` reports that the server has exited.
-                self._control.send(sys.path)
+                self._control.send(dict(os.environ))
                 self._control.send(ClusterSetup(plan, self._directory, disk_faults=disk_faults))
             self._urls: Mapping[NodeId, str] = self._receive(START_CALL_ID)
             self._cleanup = cleanup.pop_all()
@@ -602,6 +603,7 @@ def _start_server(cleanup: ExitStack) -> Connection:
             [sys.executable, "-P", "-m", __package__, str(theirs.fileno()), str(os.getpid())],
             stdin=subprocess.DEVNULL,
             pass_fds=[theirs.fileno()],
+            env={**os.environ, **make_import_variables()},
             start_new_session=True,  # The test handles Ctrl-C, and then closes the cluster.
         )
 

@@ -12,6 +12,10 @@ from __future__ import annotations
 
 from importlib import import_module
 
+from weaklink.harness.base import project_imports as _project_imports
+
+_project_imports.protect_own_imports()
+
 TYPE_CHECKING = False  # Importing `typing` would slow down the helper processes of every run.
 if TYPE_CHECKING:
     from typing import Any

@@ -20,6 +20,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.interpreter import skip_httpx_command_line, tune_interpreter
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
+from weaklink.harness.base.project_imports import protect_own_imports
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -76,6 +77,7 @@ class _ForwardingHandler(logging.Handler):
 def enter_controller() -> None:
     """Set up this process as the controller of a simulation."""
     tune_interpreter()
+    protect_own_imports()  # The fork server has reordered `sys.path`.
     # Programs that the controller starts get the user's PYTHONPATH.
     os.environ["PYTHONPATH"] = os.environ.pop(USER_PYTHONPATH_VAR)
     COMMAND_LOGGER.setLevel(logging.DEBUG)

@@ -21,6 +21,7 @@ from weaklink.harness.base.durations import SECOND, US, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, WeaklinkError
 from weaklink.harness.base.log import COMMAND_LOGGER, redact
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import (
@@ -304,7 +305,7 @@ class _ControllerSession:
         user_path = os.environ.get("PYTHONPATH", "")
         environment = {
             **os.environ,
-            "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
+            **make_import_variables(),
             USER_PYTHONPATH_VAR: user_path,
         }
         log = str(self._simulator.view.run_dir / "controller.log")

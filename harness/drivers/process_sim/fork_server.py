@@ -29,6 +29,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.project_imports import PROJECT_PATH_VARIABLE
 from weaklink.harness.drivers.live.hosts.capability_probe import (
     PYTHON_NAME_PATTERN,
     parse_module_name,
@@ -48,6 +49,7 @@ INT32 = struct.Struct("i")
 # receives no others.
 INTERPRETER_ENV_VARS = re.compile(
     r"(PYTHON|PYENV_|LD_|LC_|MALLOC_|OPENBLAS_).*|PATH|HOME|VIRTUAL_ENV|LANG|TZ"
+    f"|{PROJECT_PATH_VARIABLE}"
 )
 # The Python options that are passed on to a fork server.
 INTERPRETER_OPTION = re.compile(r"-[bBOPsu]+|-[WX].+")

@@ -29,6 +29,7 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.base.plugins import LazyRegistry, import_object
+from weaklink.harness.base.project_imports import resolve_module_name
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
@@ -87,7 +88,7 @@ def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
         raise _plugin_error(reference, str(error)) from error
     if not (is_trusted or is_plugin(factory)):
         module, _, name = reference.partition(":")
-        file = getattr(import_module(module), "__file__", None) or module
+        file = getattr(import_module(resolve_module_name(module)), "__file__", None) or module
         problem = (
             f"{file}: {name} is not marked for use in plans: decorate it with @weaklink.plugin"
         )

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Callable, Generator, Iterable
-from contextlib import closing, suppress
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import chdir, closing, contextmanager, suppress
 from itertools import islice
-from multiprocessing import get_context, parent_process
+from multiprocessing import forkserver, get_context, parent_process
 from multiprocessing.connection import wait
 from threading import Thread
 from time import monotonic, sleep
@@ -20,6 +20,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.interpreter import tune_interpreter
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.formatting import strip_control_chars
 
@@ -141,7 +142,7 @@ class _PoolWorker(Generic[T, R]):
         main = sys.modules["__main__"]
         sys.modules["__main__"] = ModuleType("__main__")
         try:
-            with hash_seed.fix_hash_seed_for_children():  # This call may start the fork server.
+            with _worker_start_environment():  # This call may start the fork server.
                 self._process.start()
         finally:
             sys.modules["__main__"] = main
@@ -197,6 +198,26 @@ class _PoolWorker(Generic[T, R]):
         self._process.join(max(0.0, deadline - monotonic()))
         self._process.kill()
         self._process.join()
+
+
+@contextmanager
+def _worker_start_environment() -> Iterator[None]:
+    """Set the variables that a new interpreter needs, since multiprocessing cannot pass any.
+
+    It runs `python -c`, which without PYTHONSAFEPATH imports from the working directory.
+    """
+    variables = {**hash_seed.FIXED_HASH_SEED_ENV, **make_import_variables(), "PYTHONSAFEPATH": "1"}
+    previous = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        if sys.flags.ignore_environment:  # The server inherits `-E`, which pipx's scripts use.
+            with chdir("/"):
+                forkserver.ensure_running()
+        yield
+    finally:
+        for name in variables:
+            os.environ.pop(name, None)
+        os.environ.update(previous)
 
 
 def _worker_main(

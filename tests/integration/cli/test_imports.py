@@ -176,7 +176,7 @@ for system in ("raft", "zookeeper", "craq"):
     [
         # This is imported twice by the commands that restart the interpreter.
         ("weaklink.harness.cli.main", {"click", "logging", "weaklink.harness.base.errors"}),
-        ("weaklink.harness.pytest_plugin", {"click", "msgspec", "weaklink.harness.base"}),
+        ("weaklink.harness.pytest_plugin", {"click", "msgspec", "weaklink.harness.base.errors"}),
         (
             "weaklink.harness.drivers.live.node_main",
             {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis"},

@@ -15,6 +15,7 @@ from typing import Any
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.base.project_imports import add_project_directory, resolve_module_name
 from weaklink.harness.properties.python_declarations import PythonOperation
 from weaklink.harness.properties.syntax import DEFAULT_WITHIN, LIVE_SETTLE, PythonProperty
 from weaklink.workloads.application.users.api import (
@@ -75,15 +76,18 @@ def import_user_module(name: str, python_path: str) -> ModuleType:
     if cached := _modules.get((directories, name)):
         if _read_source(cached[0]) == cached[1]:
             return cached[0]
-    finder = _InstrumentingFinder(name, directories)
-    shadowed = sys.modules.pop(name, None)
+    for directory in directories:
+        add_project_directory(directory)
     added = [directory for directory in directories if directory not in sys.path]
     original_path = sys.path[:]
     sys.path[:0] = directories
-    sys.meta_path.insert(0, finder)
     invalidate_caches()
+    import_name = resolve_module_name(name)
+    shadowed = sys.modules.pop(import_name, None)
+    finder = _InstrumentingFinder(import_name, directories)
+    sys.meta_path.insert(0, finder)
     try:
-        module = import_module(name)
+        module = import_module(import_name)
     except (Exception, SystemExit) as error:
         message = describe_user_exception(error)
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
@@ -98,7 +102,7 @@ def import_user_module(name: str, python_path: str) -> ModuleType:
         extended = [entry for entry in sys.path if entry not in (*original_path, *directories)]
         sys.path[:] = [*extended, *original_path, *added]
         if shadowed:
-            sys.modules[name] = shadowed
+            sys.modules[import_name] = shadowed
     _modules[directories, name] = module, _read_source(module)
     return module
 

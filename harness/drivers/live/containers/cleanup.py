@@ -20,6 +20,7 @@ from typing import Any
 from msgspec import json
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live.checkpoints import STORE_PREFIX
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import (
@@ -46,7 +47,7 @@ def make_command(address: EngineAddress, directory: Path) -> list[str]:
 def make_environment() -> dict[str, str]:
     """Return that command's variables. They lack the run's mark, so that it outlives the run."""
     ssh = {name: os.environ[name] for name in SSH_VARIABLES if name in os.environ}
-    return {**ssh, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))}
+    return {**ssh, **make_import_variables()}
 
 
 class ProjectReaper:

@@ -4,7 +4,7 @@ The kernel notifies a tracker process of each sync, and the tracker copies the s
 needs no root, FUSE or compiler. However, it cannot slow down or fill a disk, and it is slow for
 large files.
 
-`python -m weaklink.harness.drivers.live.disks.seccomp NODE_DIR COMMAND ...` forks the tracker and
+A node's process starts in `main`, given the node's directory and command. It forks the tracker and
 executes the command. The node's directory contains `data`, and `synced` with a snapshot of each
 file at its last sync, named by inode number. As in native/fuse_fs.c, directory operations are
 durable immediately.
@@ -32,6 +32,7 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
 from weaklink.harness.drivers.live.hosts import libc
 
@@ -96,7 +97,10 @@ def prepare_disk(node_dir: str) -> list[str]:
         raise InfrastructureError(
             f"cannot intercept syncs on this host: {reason}", code=ErrorCode.DISK_FAULTS_UNAVAILABLE
         )
-    return [sys.executable, "-P", "-m", __name__, node_dir]
+    # The environment is the program's, so its PYTHONPATH must be ignored but passed on.
+    path = make_import_variables()["PYTHONPATH"].split(os.pathsep)
+    script = f"import sys; sys.path[:] = {path}; from {__name__} import main; main(*sys.argv[1:])"
+    return [sys.executable, "-I", "-c", script, node_dir]
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
@@ -356,7 +360,3 @@ def main(node_dir: str, *command: str) -> None:
     os.close(notify_fd)
     program_socket.recv(1)
     os.execvp(command[0], command)
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])

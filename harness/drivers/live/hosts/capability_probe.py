@@ -22,6 +22,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NEEDS_LINUX, NON_ROOT_HINT
 from weaklink.harness.base.log import log_command
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live import c_sources
 from weaklink.harness.drivers.live.disks import seccomp
 
@@ -176,7 +177,8 @@ def _is_compatible_python(python: str) -> bool:
     try:
         command = [python, "-c", script]
         log_command("local", command)
-        output = subprocess.run(command, capture_output=True, text=True).stdout
+        environment = {**os.environ, "PYTHONPATH": ""}
+        output = subprocess.run(command, capture_output=True, text=True, env=environment).stdout
     except OSError:
         return False
     return output.split() == ["True", sys.implementation.cache_tag]
@@ -204,7 +206,7 @@ def _try_command(command: Sequence[str], stdin: str = "") -> tuple[int, str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         timeout=PROBE_TIMEOUT_S,
-        env={**os.environ, "PATH": search_path(), "PYTHONPATH": os.pathsep.join(sys.path)},
+        env={**os.environ, "PATH": search_path(), **make_import_variables()},
     )
     output = result.stdout.decode(errors="replace").strip()
     return result.returncode, output.splitlines()[0].strip() if output else ""

@@ -27,6 +27,7 @@ from typing import TypeVar
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
+from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.drivers.live.hosts import libc, process_tree, shared_memory, unshare
 from weaklink.harness.drivers.live.hosts.capability_probe import (
@@ -134,7 +135,9 @@ class LocalHost(LocalCallMixin):
         Path(spec.directory).mkdir(parents=True, exist_ok=True)
         fds = () if pipe is None else (pipe.fileno(),)
         command: tuple[str, ...] = spec.argv
+        import_variables = {}
         if spec.module:
+            import_variables = make_import_variables()
             command = (sys.executable, "-P", "-m", spec.module, spec.name, *map(str, fds))
         log_command(self.name, command)
         with (
@@ -155,6 +158,7 @@ class LocalHost(LocalCallMixin):
                 start_new_session=True,
                 env={
                     **self._reaper.environment,
+                    **import_variables,
                     **spec.environment,
                     process_tree.MARK_VARIABLE: mark,
                 },
@@ -430,7 +434,7 @@ class ReaperProcess:
         that exist before this call are left alone.
         """
         self._flags = ["--shared-memory"] if removes_shared_memory else []
-        self._reaper_environment = child_environment(variables=_python_variables())
+        self._reaper_environment = child_environment(variables=make_import_variables())
         self._sent_lines: list[bytes] = []
         self._lock = threading.Lock()  # Guards the pipe while the reaper is replaced.
         self._closed = False

@@ -30,6 +30,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.base.plugins import SEEDED_BUGS_DIR
+from weaklink.harness.base.project_imports import resolve_module_name
 from weaklink.harness.drivers.live.hosts import ssh_bootstrap
 from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S
 
@@ -74,7 +75,7 @@ def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
     excluded = tuple(f"{PROJECT_PACKAGE}/{directory}/" for directory in EXCLUDED_DIRECTORIES)
     project = [(name, path) for name, path in _project_files() if not name.startswith(excluded)]
     if ":" in system:
-        project += _user_module_files(system.partition(":")[0])
+        project += _user_module_files(resolve_module_name(system.partition(":")[0]))
     return _make_archive("packages", packages), _make_archive("project", project)
 
 
@@ -118,7 +119,8 @@ def _module_files(name: str) -> list[tuple[str, Path]]:
             for path in _walk_files(directory)
         ]
     if spec is not None and spec.origin and Path(spec.origin).is_file():
-        return [(Path(spec.origin).name, Path(spec.origin))]
+        path = Path(spec.origin)
+        return [(name + "".join(path.suffixes), path)]  # The name may be an alias.
     raise UserError(f"system: no module named {name!r}; add its directory to PYTHONPATH")
 
 
@@ -315,7 +317,7 @@ def _run_bootstrap(
     script = f"{Path(ssh_bootstrap.__file__).read_text()}\nmain({names!r}, {token!r})\n"
     timeout_s = UPLOAD_TIMEOUT_S if token else SSH_TIMEOUT_S
     code, out, err = run_ssh_command(
-        host, transport, f"{shlex.quote(command)} -", script, timeout_s
+        host, transport, f"env PYTHONSAFEPATH=1 {shlex.quote(command)} -", script, timeout_s
     )
 
     lines = [line for line in out.splitlines() if line.startswith(ssh_bootstrap.REPORT_PREFIX)]

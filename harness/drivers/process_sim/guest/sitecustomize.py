@@ -11,6 +11,9 @@ if os.environ.get("WEAKLINK_SIMULATOR"):
         version = ".".join(map(str, sys.version_info[:2]))
         sys.stderr.write("Python " + version + " is too old to be simulated: use 3.9 or newer\n")
         os._exit(70)
+    # PYTHONPATH comes first, and may have modules with the names of standard ones.
+    _stdlib = os.path.dirname(os.__file__)
+    sys.path[:0] = [_stdlib, os.path.join(_stdlib, "lib-dynload")]
     try:
         import weaklink_guest
 
@@ -19,6 +22,7 @@ if os.environ.get("WEAKLINK_SIMULATOR"):
     except BaseException:  # Python would otherwise ignore the error and run the program.
         sys.excepthook(*sys.exc_info())
         os._exit(70)
+    del sys.path[:2]
 
 _guest_dir = os.path.dirname(os.path.abspath(__file__))
 for _directory in sys.path:  # Run the environment's sitecustomize, which this file shadows.

@@ -9,17 +9,20 @@ thread running or a file open. Each process imports such modules itself, along w
 depend on them. They are detected by monitoring a trial import.
 """
 
+import os
 import sys
 
 if not getattr(sys.flags, "safe_path", False):
     del sys.path[0]  # The directory of this file.
+# Prefer the standard library to PYTHONPATH for these imports, as sitecustomize.py does.
+sys.path.insert(0, os.path.dirname(os.__file__))
+sys.path.insert(1, os.path.join(sys.path[0], "lib-dynload"))
 
 import builtins
 import ctypes
 import gc
 import importlib.util
 import marshal
-import os
 import platform
 import random
 import runpy
@@ -29,6 +32,8 @@ from importlib import _bootstrap, machinery
 import weaklink_guest
 from weaklink_guest import BuiltinFunction, channel, clock, files, import_hooks, processes, threads
 from weaklink_guest.patching import patch
+
+del sys.path[:2]
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
