@@ -26,8 +26,9 @@ test: .venv/ready-dev
 test-slow: .venv/ready-dev
 	@$(TESTS) --suite slow --timeout 600 -rs
 
+# With PART=NAME, this runs only one part of the long tests. tests/support/real_parts.py has them.
 real: .venv/ready-dev
-	@$(TESTS) --real -rs
+	@$(TESTS) --real -rs $(if $(PART),--suite real --part $(PART))
 
 check: .venv/ready-dev
 	$(BIN)/ruff check .

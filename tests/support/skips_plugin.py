@@ -16,24 +16,25 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--allowed-skips",
         type=Path,
+        action="append",
         metavar="FILE",
-        help="fail if the reason for a skip matches none of the regular expressions in FILE",
+        help="fail if the reason for a skip matches none of the regular expressions in any FILE",
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    path = config.getoption("--allowed-skips")
-    if path and not hasattr(config, "workerinput"):  # The xdist controller sees every report.
-        lines = path.read_text().splitlines()
+    paths = config.getoption("--allowed-skips")
+    if paths and not hasattr(config, "workerinput"):  # The xdist controller sees every report.
+        lines = [line for path in paths for line in path.read_text().splitlines()]
         patterns = [re.compile(line) for line in lines if line and not line.startswith("#")]
-        config.pluginmanager.register(SkipChecker(path, patterns))
+        config.pluginmanager.register(SkipChecker(paths, patterns))
 
 
 class SkipChecker:
     """Collects the unexpected skips of tests and of whole modules."""
 
-    def __init__(self, path: Path, allowed: list[re.Pattern[str]]) -> None:
-        self.path = path
+    def __init__(self, paths: list[Path], allowed: list[re.Pattern[str]]) -> None:
+        self.paths = paths
         self.allowed = allowed
         self.unexpected: dict[str, str] = {}  # Reasons, by test.
 
@@ -52,6 +53,7 @@ class SkipChecker:
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if self.unexpected:
-            terminalreporter.section(f"skips that {self.path} does not allow", red=True)
+            files = " or ".join(map(str, self.paths))
+            terminalreporter.section(f"skips that are not listed in {files}", red=True)
         for test, reason in self.unexpected.items():
             terminalreporter.write_line(f"{test}: {reason}")

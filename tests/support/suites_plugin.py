@@ -3,6 +3,7 @@
 - `quick` (`make test`): the unit tests, and the end-to-end tests that are marked `quick`.
 - `slow` (`make test-slow`): the other end-to-end tests, and whatever is marked `slow`.
 - `real` (`make real`): the tests that are marked `real`. They are skipped without `--real`.
+  `--part` selects one of this suite's parts, which real_parts.py defines.
 
 A new end-to-end test is slow by default, so that `make test` grows only by a decision.
 """
@@ -12,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Generator
 
 import pytest
+
+from tests.support.real_parts import PARTS, find_part
 
 # If a test has several of these markers, the first applies. Thus `slow` has CI run one test of a
 # module that is marked `real`.
@@ -46,7 +49,13 @@ def find_suite(item: pytest.Item) -> str:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=SUITES, help="run only the tests of this suite")
+    parser.addoption("--part", choices=list(PARTS), help="run only this part of the `real` suite")
     parser.addoption("--real", action="store_true", help="also run the tests marked `real`")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.option.part and config.option.suite != "real":
+        raise pytest.UsageError("--part needs --suite real")
 
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
@@ -57,9 +66,16 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int,
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if suite := config.getoption("--suite"):
-        config.hook.pytest_deselected(items=[item for item in items if find_suite(item) != suite])
-        items[:] = [item for item in items if find_suite(item) == suite]
+    if config.option.suite:
+        config.hook.pytest_deselected(items=[item for item in items if not _is_selected(item)])
+        items[:] = filter(_is_selected, items)
+
+
+def _is_selected(item: pytest.Item) -> bool:
+    options = item.config.option
+    if options.part and find_part(item.nodeid) != options.part:
+        return False
+    return find_suite(item) == options.suite
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
