@@ -281,6 +281,8 @@ class FakeActionsRunner:
         self._environment |= {"GITHUB_STEP_SUMMARY": str(self.job_dir / SUMMARY)}
         self._environment["PATH"] = f"{self._directory}/bin:{os.defpath}"
         del self._environment["GITHUB_TOKEN"]
+        if (self._directory / "python/bin/weaklink").exists():
+            self._environment["WEAKLINK"] = "weaklink"  # Given a URL, pip would compile it again.
         permissions = job.get("permissions", workflow["permissions"])
         self._github.permissions = {k for k, v in permissions.items() if v == "write"}
         failed: list[str] = []
@@ -311,9 +313,9 @@ class FakeActionsRunner:
             case "checkout":
                 shutil.copytree(self._repository, workspace, dirs_exist_ok=True)
             case "setup-python":
-                subprocess.run(
-                    [sys.executable, "-m", "venv", self._directory / "python"], check=True
-                )
+                environment_dir = self._directory / "python"
+                if not environment_dir.exists():
+                    subprocess.run([sys.executable, "-m", "venv", environment_dir], check=True)
                 self._environment["PATH"] = (
                     f"{self._directory}/python/bin:{self._environment['PATH']}"
                 )
