@@ -18,6 +18,7 @@ from weaklink.harness.analysis.fault_intervals import (
 )
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
+from weaklink.harness.history.nemesis_pairing import find_package_name
 
 
 class _Disturbance(NamedTuple):
@@ -121,12 +122,14 @@ def _find_disturbances(history: History) -> Iterator[_Disturbance]:
     for fault in find_fault_intervals(history):
         if fault.f != "bump-clock":  # The clock runs normally between the bump and its reset.
             yield _Disturbance(
-                fault.kind, fault.package, fault.nodes, fault.start, fault.effect_end
+                fault.kind, fault.package or fault.kind, fault.nodes, fault.start, fault.effect_end
             )
     for event in nemesis_events(history):
         if is_disturbing(event.f, event.state):
             end = history.end_time if event.completed_at is None else event.completed_at
-            yield _Disturbance(event.kind, event.package, event.nodes, event.invoked_at, end)
+            yield _Disturbance(
+                event.kind, event.package or event.kind, event.nodes, event.invoked_at, end
+            )
 
 
 def _find_max_delays(history: History) -> dict[str, Nanos]:
@@ -134,10 +137,12 @@ def _find_max_delays(history: History) -> dict[str, Nanos]:
     delays: dict[str, Nanos] = {}
     unbounded = set()
     for line in history.fault_positions:
-        match history.ops[line].value:
-            case {"package": str(package), "max_link_delay": int(delay)}:
+        event = history.ops[line]
+        package = find_package_name(event)
+        match event.value:
+            case {"max_link_delay": int(delay)}:
                 delays[package] = max(delay, delays.get(package, 0))
-            case {"package": str(package), "state": "installed"}:
+            case {"state": "installed"}:
                 unbounded.add(package)
     return {package: delay for package, delay in delays.items() if package not in unbounded}
 

@@ -158,6 +158,14 @@ def test_only_a_long_delay_excuses_a_read() -> None:
     assert not is_reader_reported(*fault("start-packet", 120, 200, "n2", max_link_delay=900 * MS))
 
 
+def test_short_delay_is_no_excuse_if_its_report_omits_the_package() -> None:
+    report = {"fault": "packet", "targets": ["n2"]}
+    assert is_reader_reported(
+        *fault_op(120, "start-packet", state="installed", max_link_delay=20 * MS, **report),
+        *fault_op(2000, "stop-packet", state="healed", **report),
+    )
+
+
 def test_read_at_a_removed_server_does_not_count() -> None:
     assert not is_reader_reported(members=("n1", "n3"))
 
