@@ -31,6 +31,7 @@ IO_BOUNDARY = (
     "weaklink.checker.base.subprocesses",
     "weaklink.checker.linearizability.dispatch.workers",
     "weaklink.checker.linearizability.online_process",
+    "weaklink.harness.base.fatal_signals",  # Only for the numbers of the signals.
     "weaklink.harness.base.log_patterns",
     "weaklink.harness.cli.invocation",
     "weaklink.harness.cli.progress",

@@ -29,7 +29,7 @@ from weaklink.harness.contracts.workload import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
     RecipeClientWrapper,
@@ -114,7 +114,7 @@ def _make_ledger_factory(
             required_operations=frozenset({"txn"}),
             generator=gen.to_generator(next_op),
             supports_pinned_clients=True,
-            final_generator=gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY),
+            final_generator=retry_final_reads(final_reads),
             checkers={checker.name: checker},
             supports_op_list=True,
             wrap_client=RecipeClientWrapper(LedgerClient, settings),

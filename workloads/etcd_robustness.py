@@ -35,6 +35,7 @@ from weaklink.workloads.register import (
     FINAL_READ_ATTEMPTS,
     FINAL_READ_RETRY_DELAY,
     FeedbackGenerator,
+    retry_final_reads,
 )
 
 OP_WEIGHTS = {
@@ -225,11 +226,7 @@ def build_etcd_robustness_workload(
     initial_read = gen.retry(
         [invoke("range", read_all)], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
     )
-    final_reads = gen.retry(
-        [invoke("range", read_all, node=node) for node in nodes],
-        FINAL_READ_ATTEMPTS,
-        FINAL_READ_RETRY_DELAY,
-    )
+    final_reads = retry_final_reads([invoke("range", read_all, node=node) for node in nodes])
     return Workload(
         name=etcd_report.WORKLOAD_NAME,
         exports={etcd_report.REPORT_DIR: etcd_report.write_report},

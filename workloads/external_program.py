@@ -27,12 +27,7 @@ from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
 from weaklink.workloads import register, snapshot_isolation
 from weaklink.workloads.counter_set_comments import LedgerOptions, build_jepsen_counter_workload
 from weaklink.workloads.queue import QueueOptions, build_total_queue_workload
-from weaklink.workloads.register import (
-    FINAL_READ_ATTEMPTS,
-    FINAL_READ_RETRY_DELAY,
-    FeedbackGenerator,
-    RegisterOptions,
-)
+from weaklink.workloads.register import FeedbackGenerator, RegisterOptions, retry_final_reads
 from weaklink.workloads.snapshot_isolation import BankOptions
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     RETRY_DELAY,
@@ -67,9 +62,7 @@ class DrainQueuesGenerator(Struct, frozen=True):
         """Emit the next dequeue, retrying it until it gets a response."""
         if not self.keys:
             return None
-        dequeue = self.pending or gen.retry(
-            [invoke("dequeue", key=self.keys[0])], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
-        )
+        dequeue = self.pending or retry_final_reads([invoke("dequeue", key=self.keys[0])])
         step = dequeue.op(ctx)
         if step is None:  # All attempts failed, so skip this queue.
             return DrainQueuesGenerator(self.keys[1:]).op(ctx)

@@ -31,12 +31,11 @@ from weaklink.harness.contracts.workload import Workload, key_node_pairs, number
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
 from weaklink.workloads.register import (
-    FINAL_READ_ATTEMPTS,
-    FINAL_READ_RETRY_DELAY,
     FeedbackGenerator,
     ReadRoutingOptions,
     RegisterOpGenerator,
     RegisterOpMix,
+    retry_final_reads,
     route_reads,
 )
 
@@ -168,7 +167,7 @@ def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Rando
         required_operations=required_ops if mix.cas_ratio else required_ops - {"cas"},
         generator=ops,
         supports_pinned_clients=True,
-        final_generator=gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY),
+        final_generator=retry_final_reads(final_reads),
         checkers=_select_checkers(options),
         system_options={
             name: value

@@ -17,7 +17,7 @@ from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
     complete_ok,
@@ -130,9 +130,7 @@ def _make_queue_factory(
             required_operations=frozenset({"txn"}),
             generator=gen.to_generator(next_op),
             supports_pinned_clients=True,
-            final_generator=gen.retry(drains, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
-            if drain_at_end
-            else None,
+            final_generator=retry_final_reads(drains) if drain_at_end else None,
             checkers={name: checker},
             wrap_client=LogBackedQueueClient,
             workload_operations=frozenset({"enqueue", "dequeue"}),

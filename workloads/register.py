@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.contracts.workload import (
     Workload,
@@ -31,9 +31,21 @@ from weaklink.harness.history.op import OK, Op, invoke
 
 FINAL_READ_ATTEMPTS = 20
 FINAL_READ_RETRY_DELAY = 250 * MS
+# With the pause before the final reads, this is about the 30 s that clients wait for a recovery.
+FINAL_READ_ANSWER_TIMEOUT = 24 * SECOND
 # The fraction of compare-and-sets that expect a random recent value instead of the latest.
 STALE_CAS_PROBABILITY = 0.15
 MAX_RECENT_VALUES = 4
+
+
+def retry_final_reads(reads: list[Op]) -> gen.Generator:
+    """Return a generator that retries each of `reads`, and waits for a node that is still down.
+
+    Clients that fail over do not notice such a node, so the final reads may be the first to ask it.
+    """
+    return gen.retry(
+        reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY, answer_timeout=FINAL_READ_ANSWER_TIMEOUT
+    )
 
 
 class RegisterOpMix(Struct, frozen=True):
@@ -192,10 +204,8 @@ def _build_workload(
         required_operations=frozenset({"read", "write", "cas"} if cas_ratio else {"read", "write"}),
         generator=ops,
         supports_pinned_clients=True,
-        final_generator=gen.retry(
-            [invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)],
-            FINAL_READ_ATTEMPTS,
-            FINAL_READ_RETRY_DELAY,
+        final_generator=retry_final_reads(
+            [invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)]
         ),
         checkers={"linearizable": LinearizabilityChecker(model, require_unique_values=True)},
         system_options={"read_mode": options.read_mode} if options.read_mode else {},

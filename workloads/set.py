@@ -17,7 +17,11 @@ from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import (
+    FINAL_READ_ATTEMPTS,
+    FINAL_READ_RETRY_DELAY,
+    retry_final_reads,
+)
 
 MAX_FINAL_READ_ROUNDS = 60  # Rounds are one second apart, so replicas get a minute to catch up.
 
@@ -102,8 +106,6 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
         required_operations=frozenset({"add", "elements"}),
         generator=gen.to_generator(next_op),
         supports_pinned_clients=True,
-        final_generator=ReadUntilConverged(
-            tuple(final_reads), gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
-        ),
+        final_generator=ReadUntilConverged(tuple(final_reads), retry_final_reads(final_reads)),
         checkers={"lost-writes": LostWritesChecker(allow_duplicates=options.duplicates)},
     )

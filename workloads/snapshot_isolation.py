@@ -18,7 +18,7 @@ from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, invoke
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
     RecipeClientWrapper,
@@ -90,11 +90,7 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
         required_operations=frozenset({"txn"}),
         generator=gen.to_generator(next_op),
         supports_pinned_clients=True,
-        final_generator=gen.retry(
-            [invoke("read", node=node) for node in nodes],
-            FINAL_READ_ATTEMPTS,
-            FINAL_READ_RETRY_DELAY,
-        ),
+        final_generator=retry_final_reads([invoke("read", node=node) for node in nodes]),
         checkers={"bank": BankChecker(0, accounts, negative=True)},
         wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),
         workload_operations=frozenset({"transfer", "read"}),

@@ -17,7 +17,7 @@ from weaklink.harness.base.options import Count, OneOrMany, Probability, ScalarT
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import retry_final_reads
 
 MAX_TXN_LENGTH = 4
 
@@ -92,11 +92,7 @@ class TxnOpGenerator:
 
     def make_final_reads(self) -> gen.Generator:
         """Return a generator that reads every key, retrying failed reads."""
-        return gen.retry(
-            [invoke("txn", [["r", key, None]]) for key in self.keys],
-            FINAL_READ_ATTEMPTS,
-            FINAL_READ_RETRY_DELAY,
-        )
+        return retry_final_reads([invoke("txn", [["r", key, None]]) for key in self.keys])
 
 
 def build_append_workload(

@@ -27,11 +27,7 @@ from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbe
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS
-from weaklink.workloads.register import (
-    FINAL_READ_ATTEMPTS,
-    FINAL_READ_RETRY_DELAY,
-    FeedbackGenerator,
-)
+from weaklink.workloads.register import FeedbackGenerator, retry_final_reads
 
 PARENTS = ("/a", "/b", "/c")
 READ_OPS = ("exists", "getData", "getChildren")
@@ -324,9 +320,7 @@ class _FinalTreeReads:
             for node in self._nodes
             for f in ("getData", "getChildren")
         ]
-        return gen.concat(
-            gen.retry(exists_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY), content_reads
-        )
+        return gen.concat(retry_final_reads(exists_reads), content_reads)
 
 
 ANY_VERSION = -1  # Disables the version check.

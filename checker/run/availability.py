@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
@@ -11,11 +12,10 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.checker.run.disruptions import MIN_FAILURES
 from weaklink.checker.run.recovery import (
     ALL_REQUESTS,
-    UNKNOWN_PLACEMENT,
-    ClientPlacement,
     Disruption,
     RecoveryAnalysis,
     RequestGroup,
@@ -41,7 +41,8 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.steps import StepEffect
-from weaklink.harness.history.history import History
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import AFFECTED_REQUEST_F
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
@@ -118,6 +119,8 @@ class AvailabilityChecker:
         - `without_ok`: the median and longest outage for each kind of fault and target.
         - `recovery_ns`: the time from the end of the last fault until the system had recovered.
         - `evidence`, `warning`: human-readable remarks about the recovery time.
+        - `unserved`: if the check passes a built-in workload, the number of unserved requests for
+          each excuse.
         """
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         if not ok_times:
@@ -134,7 +137,11 @@ class AvailabilityChecker:
         by_fault = group_by(
             fault_stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip()
         )
-        scope, longest = find_longest_outage(history, faults)
+        limit = self._recovery_time or MIN_RECOVERY_TIME
+        analysis = RecoveryAnalysis(history.calls, history, self._placement, limit)
+        needless = analysis.find_needless_retries()
+        calls = [call for call in history.calls if call.invoke.index not in needless]
+        scope, longest = find_longest_outage(history, faults, calls)
         data: dict[str, Any] = {
             "ok": len(ok_times),
             "longest_ns": longest.length,
@@ -144,7 +151,7 @@ class AvailabilityChecker:
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
 
-        outcome = self._check_recovery(history, faults, data)
+        outcome = self._check_recovery(history, faults, analysis, longest, data)
         if isinstance(outcome, Violation):
             return result_from_violations(history, [outcome], data)
         if self._max_outage is not None and longest.length > self._max_outage:
@@ -161,17 +168,19 @@ class AvailabilityChecker:
             return result_from_violations(history, [Violation(rule, message, fields=fields)], data)
 
         started = min([ok_times[0], *(fault.start for fault in faults)])
-        doubt = self._check_sparse_failures(history, started, data)
-        outcome = outcome or doubt
+        doubt = self._check_sparse_failures(calls, started, data)
         if isinstance(outcome, Gap):
-            return replace(result_from_violations(history, [], data), gaps=(outcome,))
-        return result_from_violations(history, [], data, outcome)
+            return replace(result_from_violations(history, [], data, doubt), gaps=(outcome,))
+        # `OperationAssertionChecker` counts the errors of custom operations.
+        if not outcome and self._recovery_time and not self._has_custom_operations:
+            data["unserved"] = analysis.count_excuses()
+        return result_from_violations(history, [], data, outcome or doubt)
 
     def _check_sparse_failures(
-        self, history: History, started: Nanos, data: dict[str, Any]
+        self, calls: Sequence[Call], started: Nanos, data: dict[str, Any]
     ) -> Finding | None:
         """Note in `data` if idle clients may hide a longer outage, and ask if that matters."""
-        scope, series = find_longest_failure_series(history, started)
+        scope, series = find_longest_failure_series(calls, started)
         message = (
             f"every request for {scope} failed for {format_duration(series.length)} from "
             f"{format_duration(series.start)}, but too few were sent to measure an outage"
@@ -191,29 +200,54 @@ class AvailabilityChecker:
         return None
 
     def _check_recovery(
-        self, history: History, faults: Sequence[FaultInterval], data: dict[str, Any]
+        self,
+        history: History,
+        faults: Sequence[FaultInterval],
+        analysis: RecoveryAnalysis,
+        longest: Outage,
+        data: dict[str, Any],
     ) -> Violation | Finding | Gap | None:
         """Check that the system resumed serving requests after the last fault ended.
 
-        The recovery time, or the reason why it was not measured, is added to `data`.
+        The recovery time, or the reason why it was not measured, is added to `data`. `longest` is
+        the outage that the summary shows next to it.
 
         Returns:
             A Violation if the system did not recover as required, a Finding if the history cannot
                 tell, a Gap if the run ended too early, or None if the check passed or does not
                 apply.
         """
-        limit = self._recovery_time
-        if limit is None:
+        if self._recovery_time is None:
             data["evidence"] = "not checked, because the faults may stop the system"
             data["skips_recovery"] = True
             return None
         if unhealed := next((fault for fault in faults if not fault.ended), None):
             remedy = "Give the fault a `duration`, such as `duration: 1s`, and let the run finish."
             return self._report_gap(f"the fault `{unhealed.name}` never ended", remedy, data)
-        analysis = RecoveryAnalysis(history.calls, history, self._placement, limit)
-        if ongoing := [found for found in analysis.disruptions if not found.is_over]:
+        ongoing = [found for found in analysis.disruptions if not found.is_over]
+        idle_nodes = [found for found in ongoing if _may_be_idle_by_design(found, analysis)]
+        if len(ongoing) > len(idle_nodes):
             return self._explain_ongoing_disruptions(history, faults, analysis, ongoing)
 
+        # The plan may accept the gap of an idle node, so that gap must not hide another problem.
+        problem = self._time_recovery(history, faults, analysis, longest, data)
+        if problem or not idle_nodes:
+            return problem
+        data.pop("recovery_ns", None)
+        data["evidence"] = f"not checked for {idle_nodes[0].group.node}"
+        return _explain_idle_node(idle_nodes[0])
+
+    def _time_recovery(
+        self,
+        history: History,
+        faults: Sequence[FaultInterval],
+        analysis: RecoveryAnalysis,
+        longest: Outage,
+        data: dict[str, Any],
+    ) -> Violation | Finding | Gap | None:
+        """Check that a system without a lasting disruption recovered completely and in time."""
+        limit = self._recovery_time
+        assert limit is not None
         recovery_ns = analysis.time_to_recover()
         if not faults:
             data["evidence"] = "no faults to recover from"
@@ -231,20 +265,26 @@ class AvailabilityChecker:
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
                 )
                 return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
+        if names := analysis.list_unserved_operations():
+            reason = f"no `{names[0]}` succeeded after the last fault"
+            return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
 
         data["recovery_ns"] = recovery_ns
         bound = "at most " if analysis.is_upper_bound() else ""
-        data["evidence"] = f"recovered {bound}{duration} after the last fault"
-        data["evidence"] += _describe_slow_healing(history, analysis.faults_end)
+        final_failures = _describe_final_failures(analysis, longest)
+        verb = "service resumed" if final_failures else "recovered"
+        data["evidence"] = f"{verb} {bound}{duration} after the last fault"
+        data["evidence"] += _describe_slow_healing(history, analysis.faults_end) + final_failures
         if self._has_lasting_faults:
             data["evidence"] += _describe_silence(history)
         if not is_late:
             return None
-        message = f"recovered after {duration}, over the limit of {format_duration(limit)}"
+        message = f"{verb} after {duration}, over the limit of {format_duration(limit)}"
         if self._allow_late_recovery:
             data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
             return None
-        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", f"the system {message}")
+        headline = message if final_failures else f"the system {message}"
+        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", headline)
         return Violation(
             rule,
             f"{message}. Increase `recovery_time` if that is acceptable",
@@ -272,6 +312,8 @@ class AvailabilityChecker:
             for problem in self._find_lasting_damage(analysis):
                 if isinstance(problem, Violation):
                     return problem
+        if _is_held_by_delay(ongoing[0], analysis):
+            return _explain_pending_delays(ongoing[0], analysis)
         return _explain_undecided_disruption(ongoing[0])
 
     def _find_lasting_damage(
@@ -303,6 +345,31 @@ class AvailabilityChecker:
         if self._may_end_early:
             return None
         return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
+
+
+def _is_held_by_delay(found: Disruption, analysis: RecoveryAnalysis) -> bool:
+    """Return whether a disruption began during a healed delay, and had no time to end after it."""
+    has_begun = found.failures[0].time < analysis.delays_end
+    return has_begun and found.last_failure < analysis.delays_end + MIN_RECOVERY_TIME
+
+
+def _may_be_idle_by_design(found: Disruption, analysis: RecoveryAnalysis) -> bool:
+    """Return whether a node was never seen to work beside another, although it had the chance."""
+    if found.has_baseline or not found.group.node:
+        return False
+    return not (analysis.has_early_fault() or _is_held_by_delay(found, analysis))
+
+
+def _describe_final_failures(analysis: RecoveryAnalysis, longest: Outage) -> str:
+    """Mention that the run ended with failures, although they are too few for a disruption."""
+    failures = [
+        attempt
+        for attempt in analysis.list_final_failures()
+        if not attempt.excuse or attempt.completion.time == longest.end
+    ]
+    if not failures:
+        return ""
+    return f", but the run ended with {pluralize(len(failures), 'unserved request')}"
 
 
 def _describe_slow_healing(history: History, faults_end: Nanos) -> str:
@@ -389,7 +456,7 @@ def _explain_permanent_disruption(
             for disruption in disruptions
             if disruption.is_total and not (disruption.group.node or disruption.group.key)
         ]
-        names = [disruption.group.f for disruption in stopped]
+        names = list(dict.fromkeys(disruption.group.f for disruption in stopped))
         operations = ",".join(sorted(names))
         since = max(disruption.last_served for disruption in stopped)
         found = replace(found, group=replace(group, f=" or ".join(names)), last_served=since)
@@ -451,6 +518,29 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
         node=found.group.node or None,
         key=found.group.key or None,
         time_ns=found.last_served,
+    )
+
+
+def _explain_pending_delays(found: Disruption, analysis: RecoveryAnalysis) -> Finding:
+    """Return the finding for a disruption that a healed delay may still be causing."""
+    needed_s = math.ceil((analysis.delays_end - analysis.faults_end + MIN_RECOVERY_TIME) / SECOND)
+    return replace(
+        _explain_undecided_disruption(found),
+        message=f"{_describe_disruption(found)}, but the delay outlasts its healing: messages or "
+        f"syncs were held until {format_duration(analysis.delays_end)}",
+        remedy=f"Shorten the fault's `delay`, or wait for it with `recovery_time: {needed_s}s`.",
+    )
+
+
+def _explain_idle_node(found: Disruption) -> Gap:
+    """Return the gap for a node that does not serve, and that may never have been meant to."""
+    node = found.group.node
+    return Gap(
+        GapCode.NODE_NOT_SERVING,
+        f"{_describe_disruption(found)} (last error: {found.failures[-1].code}), and the run does "
+        f"not show whether {node} is meant to serve while other nodes do",
+        f"Look for the cause in the log of {node}. If only the leader serves, have the client "
+        "report a follower's refusal with the error `not-leader`.",
     )
 
 

@@ -10,6 +10,7 @@ from msgspec import UNSET
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import REMOVE_NODE
@@ -26,9 +27,10 @@ ABSENT = object()
 class ConvergenceChecker:
     """Compares the digests of the nodes' final states.
 
-    A node is *lagging* if its log is a proper prefix of another node's. It may still catch up, so
-    the verdict is unknown instead of invalid. Each replica group, such as one chain of several, is
-    compared separately. A node that has not rejoined its group counts as lagging.
+    A node is *lagging* if its log is a proper prefix of another node's. Without logs, it is
+    lagging if its state was still changing, or a fault was still holding its messages. It may still
+    catch up, so the verdict is unknown instead of invalid. Each replica group, such as one chain of
+    several, is compared separately. A node that has not rejoined its group counts as lagging.
 
     Args:
         nodes: All replicas, if known. A system with only one replica converges trivially. Other
@@ -59,7 +61,10 @@ class ConvergenceChecker:
 
         all_lagging: dict[NodeId, str] = {}
         for replicas in [*_split_by_group(states), *group_replicas(others)]:
-            lagging = _find_lagging_nodes(replicas)
+            if any(state.log for state in replicas.values()):
+                lagging = _find_lagging_nodes(replicas)
+            else:
+                lagging = _find_unsettled_nodes(replicas, history)
             all_lagging |= lagging
             digests = {
                 node: replicas[node].digest for node in sorted(replicas) if node not in lagging
@@ -131,6 +136,25 @@ def _find_lagging_nodes(states: Mapping[NodeId, NodeState]) -> dict[NodeId, str]
             for index, entry in logs[node].items()
         )
     }
+
+
+def _find_unsettled_nodes(
+    states: Mapping[NodeId, NodeState], history: History
+) -> dict[NodeId, str]:
+    """Return the nodes whose states are not final, each with the reason, if the replicas differ."""
+    if len({state.digest for state in states.values()}) == 1:
+        return {}
+    delayed = set[NodeId]()
+    for fault in find_fault_intervals(history):
+        if fault.delays_end > history.end_time:
+            delayed.update(fault.nodes or states)
+    unsettled = {}
+    for node, state in sorted(states.items()):
+        if state.is_changing:
+            unsettled[node] = f"{node} was behind, and still applying changes"
+        elif node in delayed:
+            unsettled[node] = f"{node} may be behind, because a delay had not run out"
+    return unsettled
 
 
 def _log_by_index(state: NodeState) -> dict[int, Any]:

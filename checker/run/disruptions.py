@@ -69,9 +69,9 @@ def find_bad_periods(
         times: When each request was sent, in ascending order.
         outcomes: Whether each request had a good outcome.
         standard: What the requests must achieve.
-        since: When the series began.
-        limit: The time allowed for recovery. It counts from the request before the period, or else
-            from `since`.
+        since: The earliest time from which `limit` counts.
+        limit: The time allowed for recovery. It counts from the request before the period, if that
+            is later than `since`.
     """
     ranges = [(0, len(outcomes))]
     while ranges:
@@ -89,7 +89,8 @@ def find_bad_periods(
             or _is_share_below([not good for good in rest], 1 - _share(period))
         )
 
-        deadline = (times[start - 1] if start else since) + limit
+        previous = times[start - 1] if start else since
+        deadline = max(previous, since) + limit
         late = [outcomes[i] for i in range(start, stop) if times[i] >= deadline]
         is_overdue = late.count(False) >= standard.min_failures and (
             not any(late) or _is_share_below(late, standard.required)

@@ -12,9 +12,9 @@ from typing import Any
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.checker.run.operation_remedies import suggest_remedy
-from weaklink.checker.run.recovery import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_windows import (
     LIVE_TIMEOUT_SHARE,

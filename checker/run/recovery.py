@@ -10,7 +10,8 @@ from __future__ import annotations
 import math
 import sys
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, IntEnum, auto
 from functools import cached_property
 from itertools import groupby
@@ -20,6 +21,14 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import merge_intervals
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.run.attempts import (
+    MIN_SAMPLE,
+    Attempt,
+    ClientPlacement,
+    Excuse,
+    list_attempts,
+    serve_concurrently,
+)
 from weaklink.checker.run.disruptions import (
     ALL,
     ANY,
@@ -38,14 +47,15 @@ from weaklink.harness.analysis.fault_intervals import (
     find_disturbed_periods,
     find_fault_intervals,
     find_upgraded_periods,
-    nemesis_events,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import (
+    READ_ONLY_TXN,
+    WRITING_TXN,
+    classify_operation,
     is_access_denied,
     is_outage_error,
     is_served,
-    is_server_error,
     may_block,
     was_sent,
 )
@@ -54,7 +64,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
 from weaklink.harness.history.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
-MIN_SAMPLE = 3  # The fewest requests that show how something usually behaves.
 FULL_SAMPLE = 60  # This sample misses an error rate of 10% in one of 500 runs.
 SAMPLE_TIME = 10 * SECOND  # How long after the limit clients try to reach `FULL_SAMPLE`.
 # How many of the latest requests show the current failure rate. A system that lost everything ends
@@ -63,34 +72,6 @@ RECENT_REQUESTS = 33
 _RECENT_TOLERANCE = 1.5  # By what factor that rate may exceed the one before the faults.
 _MAX_USUAL_SHARE = 0.9  # Even a system that never failed before may lose a few requests.
 _NO_NEW_ERRORS = OutcomeStandard(ALL, ALL, MIN_SAMPLE, min_duration=0)
-
-
-class ClientPlacement(Struct, frozen=True):
-    """The assignment of client threads to nodes: thread i uses `nodes[i % len(nodes)]`."""
-
-    nodes: Sequence[NodeId] = ()
-    threads: int = 0
-
-    def find_node(self, invocation: Op) -> NodeId:
-        """Return the node that a request names, or else that of its client, or else ""."""
-        if invocation.node or not (self.nodes and self.threads):
-            return invocation.node or ""
-        assert isinstance(invocation.process, int)
-        return self.nodes[invocation.process % self.threads % len(self.nodes)]
-
-    def is_sent_to_damaged_node(self, call: Call, damaged: DamagedNodes) -> bool:
-        """Return whether a call was sent to a node while its files were damaged.
-
-        A call that an intact replica redirected to such a node does not count.
-        """
-        if not damaged.periods:
-            return False
-        is_replica = call.served_by in ("", *self.nodes)
-        node = self.find_node(call.invoke) if is_replica else call.served_by
-        return node in damaged.list_at(call.end_time)
-
-
-UNKNOWN_PLACEMENT = ClientPlacement()
 
 
 class RequestGroup(Struct, frozen=True):
@@ -107,15 +88,6 @@ class RequestGroup(Struct, frozen=True):
 
 
 ALL_REQUESTS = RequestGroup()
-
-
-class _Attempt(Struct, frozen=True, gc=False):
-    """A request that a client sent, and its outcome. `node` is "" if it is not known."""
-
-    invoke: Op
-    completion: Op
-    node: NodeId
-    served: bool
 
 
 class Symptom(Enum):
@@ -141,6 +113,7 @@ class Disruption(Struct, frozen=True):
         last_served: When the group was last served before the period or, if it is total, before
             its end. It is 0 if the group never was.
         next_served: When the group was served again, or 0.
+        has_baseline: Whether the run shows that the group normally does better.
     """
 
     symptom: Symptom
@@ -153,12 +126,13 @@ class Disruption(Struct, frozen=True):
     is_overdue: bool
     last_served: Nanos
     next_served: Nanos
+    has_baseline: bool = True
 
 
 class SampleDepth(IntEnum):
     """How much clients observe after the faults, if they meet no disruption."""
 
-    OPERATIONS = auto()  # One served request of each operation.
+    OPERATIONS = auto()  # One served request of each operation, and no node that still fails.
     NODES = auto()  # The same at each node, and recent requests that do as well as before.
     SUSPECTS = auto()  # Also a full sample of each custom operation that has had a new error.
     FULL = auto()  # A full sample of every custom operation.
@@ -176,6 +150,8 @@ class RecoveryAnalysis:
 
     Attributes:
         faults_end: When the last fault ended, or 0 if there were no faults.
+        delays_end: When the last message or sync that a fault had delayed was due, but at least
+            `faults_end`. The time allowed for recovery counts from then.
     """
 
     def __init__(
@@ -188,17 +164,15 @@ class RecoveryAnalysis:
         self._faults = find_fault_intervals(nemesis)
         self._faults_start = min((fault.start for fault in self._faults), default=sys.maxsize)
         self.faults_end = max((fault.end for fault in self._faults), default=0)
-        damaged = DamagedNodes(nemesis)
-        self._damaged_nodes = damaged.list_at()
-        self._attempts: list[_Attempt] = []
-        for call in calls:
-            if call.completion is None or not was_sent(call.completion):
-                continue
-            served = is_served(call.completion)
-            if served or not placement.is_sent_to_damaged_node(call, damaged):
-                node = placement.find_node(call.invoke)
-                self._attempts.append(_Attempt(call.invoke, call.completion, node, served))
-        self._by_f = group_by(self._attempts, lambda attempt: attempt.invoke.f)
+        self.delays_end = max((fault.delays_end for fault in self._faults), default=0)
+        self._damaged_nodes = DamagedNodes(nemesis).list_at()
+        self._all_attempts = list_attempts(calls, nemesis, placement)
+        self._attempts = [
+            attempt
+            for attempt in self._all_attempts
+            if attempt.excuse not in (Excuse.DAMAGED_NODE, Excuse.REMOVED_NODE)
+        ]
+        self._by_f = group_by(self._attempts, lambda attempt: attempt.kind)
         # Failures before the first response belong to the start of the system.
         self._serving_since = next(
             (attempt.invoke.time for attempt in self._attempts if attempt.served), 0
@@ -207,25 +181,87 @@ class RecoveryAnalysis:
     @cached_property
     def disruptions(self) -> list[Disruption]:
         """The periods of unserved requests after the faults, those of the widest groups first."""
-        if all(attempt.served for attempt in self._after(self._attempts)):
+        if all(attempt.completion.type == OK for attempt in self._after(self._attempts)):
             return []
         found: list[Disruption] = []
-        for group, attempts, standard in self._list_groups():
-            is_comparable = len(self._before(attempts)) >= MIN_SAMPLE
-            for disruption in self._compare(
-                Symptom.UNSERVED, group, attempts, _is_unserved, standard, self.faults_end
-            ):
-                # Without a baseline, a low share or an idle node may be normal.
-                needs_baseline = not disruption.is_total or (group.node and not group.key)
-                is_overdue = disruption.is_overdue and (is_comparable or not needs_baseline)
-                if self._has_tried_every_node(disruption, attempts):
-                    found.append(replace(disruption, is_overdue=is_overdue))
+        for group, attempts in self._operation_groups:
+            found += self._find_disruptions(group, attempts)
+        for group, attempts in self._commit_groups:
+            usual = _estimate_usual_share(attempts, self._after(attempts), _is_unserved)
+            found += self._find_unserved(group, attempts, OutcomeStandard(usual, ANY))
+        for groups in (self._home_node_groups, self._group_by_named_node()):
+            for group, attempts in groups.items():
+                at_node = self._find_disruptions(group, attempts)
+                if at_node and not _has_worked_with_peer(group, groups):
+                    at_node = list(map(_without_baseline, at_node))
+                found += at_node
+
+        found.sort(key=lambda disruption: bool(disruption.group.key))
         return [
             replace(disruption, is_over=True)
             if any(_ends_with(disruption, other) for other in found)
             else disruption
             for disruption in found
         ]
+
+    def list_final_failures(self) -> list[Attempt]:
+        """Return the failures since the last fault that no success of their operation followed."""
+        failures = []
+        for attempts in self._by_f.values():
+            served_at = [attempt.completion.time for attempt in attempts if attempt.served]
+            # `EvidenceChecker` decides whether a custom operation has to work at all.
+            if served_at or attempts[0].completion.served is UNSET:
+                since = max([self.faults_end, *served_at])
+                failures += [attempt for attempt in attempts if attempt.completion.time > since]
+        return failures
+
+    def list_unserved_operations(self) -> list[str]:
+        """Return the operations that were sent after the last fault, but never succeeded then."""
+        failing = {attempt.kind for attempt in self.list_final_failures()}
+        requests = {kind: self._by_f[kind] for kind in failing}
+        requests |= {group.f: attempts for group, attempts in self._commit_groups}
+        return sorted(
+            kind
+            for kind, attempts in requests.items()
+            if self._after(attempts) and not _count_served(self._after(attempts))
+        )
+
+    def find_needless_retries(self) -> set[int]:
+        """Return the indices of the excused requests for something that another node had served.
+
+        Final reads keep asking each node, even one that need not serve. That is no outage.
+        """
+        return {
+            attempt.invoke.index
+            for attempt in self._all_attempts
+            if attempt.excuse and attempt.invoke.index in self._served_elsewhere
+        }
+
+    def count_excuses(self) -> dict[str, int]:
+        """Count the unserved requests of a run that passes, by why each does not fail the run."""
+        disturbed = merge_intervals(find_disturbed_periods(self._nemesis))
+        recovered_at = self.faults_end + (self.time_to_recover() or 0)
+
+        def find_excuse(attempt: Attempt) -> Excuse:
+            sent = attempt.invoke.time
+            if attempt.excuse:
+                return attempt.excuse
+            ends = [end for start, end in disturbed if start <= attempt.completion.time]
+            if not ends:
+                return Excuse.STARTUP if sent < self._serving_since else Excuse.TRANSIENT
+            if sent <= ends[-1]:
+                return Excuse.FAULT
+            if sent <= ends[-1] + self._limit or self.faults_end <= sent <= recovered_at:
+                return Excuse.RECOVERY
+            return Excuse.TRANSIENT
+
+        counts = Counter(map(find_excuse, filter(_is_unserved, self._all_attempts)))
+        return {excuse.value: counts[excuse] for excuse in Excuse if counts[excuse]}
+
+    def has_early_fault(self) -> bool:
+        """Return whether the first fault came before each node could show its usual behavior."""
+        needed = MIN_SAMPLE * len(self._placement.nodes)
+        return bool(self._faults) and len(self._before(self._attempts)) < needed
 
     def find_lasting_changes(self, *, allow_late_recovery: bool) -> Iterator[Disruption]:
         """Yield the errors and rejections of custom operations that are new, and did not stop."""
@@ -266,12 +302,14 @@ class RecoveryAnalysis:
         """Return whether a disruption continues, or the requests are too few to rule one out."""
         if any(not disruption.is_over for disruption in self.disruptions):
             return True
-        if depth is SampleDepth.OPERATIONS or not self._faults:
+        if not self._faults:
             return False
-        for group, attempts in self._group_by_node():
-            is_awaited = not group.f and group.node not in self._damaged_nodes
-            if is_awaited and not _count_served(self._after(attempts)):
-                return True
+        if self._is_still_failing():
+            return True
+        if depth is SampleDepth.OPERATIONS:
+            return False
+        if any(not _count_served(self._after(sent)) for sent in self._list_home_requests()):
+            return True
 
         before = self._before(self._attempts)
         failure_rate = 1 - _count_served(before) / len(before) if before else 0
@@ -327,19 +365,41 @@ class RecoveryAnalysis:
 
         return sorted(node for node in self._damaged_nodes if not has_recovered(node))
 
-    def _before(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
+    def _is_still_failing(self) -> bool:
+        """Return whether the latest request of an operation or to a node failed without excuse."""
+        latest = [sent[-1] for sent in self._list_home_requests()]
+        latest += self.list_final_failures()
+        if any(not attempt.served and not attempt.excuse for attempt in latest):
+            return True
+        if self.list_unserved_operations():
+            return True
+        return any(
+            not sent[-1].served and not _count_served(self._after(sent))
+            for _, sent in (*self._operation_groups, *self._commit_groups)
+        )
+
+    def _list_home_requests(self) -> list[list[Attempt]]:
+        """Return the requests of each node's clients, for the nodes that must serve them."""
+        last_attempts = {attempt.node: attempt for attempt in self._all_attempts}
+        return [
+            attempts
+            for group, attempts in self._home_node_groups.items()
+            if not group.f and not last_attempts[group.node].excuse
+        ]
+
+    def _before(self, attempts: Sequence[Attempt]) -> list[Attempt]:
         started = _sent_since(attempts, self._serving_since)
         return [attempt for attempt in started if attempt.completion.time < self._faults_start]
 
-    def _after(self, attempts: Sequence[_Attempt], delay: Nanos = 0) -> Sequence[_Attempt]:
+    def _after(self, attempts: Sequence[Attempt], delay: Nanos = 0) -> Sequence[Attempt]:
         return _sent_since(attempts, self.faults_end + delay)
 
     def _compare(
         self,
         symptom: Symptom,
         group: RequestGroup,
-        attempts: Sequence[_Attempt],
-        is_bad: Callable[[_Attempt], bool],
+        attempts: Sequence[Attempt],
+        is_bad: Callable[[Attempt], bool],
         standard: OutcomeStandard,
         since: Nanos,
     ) -> Iterator[Disruption]:
@@ -347,7 +407,8 @@ class RecoveryAnalysis:
         sent = _sent_since(attempts, since)
         times = [attempt.invoke.time for attempt in sent]
         outcomes = [not is_bad(attempt) for attempt in sent]
-        for period in find_bad_periods(times, outcomes, standard, since, self._limit):
+        earliest = max(since, self.delays_end) if symptom is Symptom.UNSERVED else since
+        for period in find_bad_periods(times, outcomes, standard, earliest, self._limit):
             start = period.start
             stop = period.stop
             is_total = not any(outcomes[(start + stop) // 2 : stop])
@@ -368,44 +429,108 @@ class RecoveryAnalysis:
                 next_served=sent[stop].completion.time if stop < len(sent) else 0,
             )
 
-    def _list_groups(self) -> Iterator[tuple[RequestGroup, Sequence[_Attempt], OutcomeStandard]]:
-        """Yield each group that must be served, with its requests and its standard."""
-        scopes: list[tuple[RequestGroup, Sequence[_Attempt]]] = [(ALL_REQUESTS, self._attempts)]
-        scopes += [(RequestGroup(f), sent) for f, sent in self._by_f.items()]
-        # An operation that never worked is not a matter of recovery.
-        scopes = [
-            (group, self._omit_misdirected(sent)) for group, sent in scopes if _count_served(sent)
+    def _find_unserved(
+        self, group: RequestGroup, attempts: Sequence[Attempt], standard: OutcomeStandard
+    ) -> list[Disruption]:
+        symptom = Symptom.UNSERVED
+        return list(
+            self._compare(symptom, group, attempts, _is_unserved, standard, self.faults_end)
+        )
+
+    def _find_disruptions(
+        self, group: RequestGroup, attempts: Sequence[Attempt]
+    ) -> list[Disruption]:
+        """Return the disruptions of a group, followed by those of its keys."""
+        after = self._after(attempts)
+        if len(after) - _count_served(after) < MIN_FAILURES:
+            return []
+        found = self._find_unserved(group, attempts, self._require_half(group, attempts))
+        if len(self._before(attempts)) < MIN_SAMPLE:  # A low share may be normal.
+            found = [period if period.is_total else _without_baseline(period) for period in found]
+        peers = [*self._before(attempts), *after] if self._faults else attempts
+
+        # A brief burst of failures is ignored only if the run shows that it ended.
+        if all(disruption.is_over for disruption in found) and not after[-1].served:
+            usual = _estimate_usual_share(peers, after, _is_unserved)
+            standard = OutcomeStandard(usual, ANY, min_duration=0)
+            bursts = self._find_unserved(group, attempts, standard)
+            found += [burst for burst in bursts if not burst.is_over]
+
+        if not (group.f and _count_served(peers)):
+            return found
+        keys = self._group_by_key(group, attempts)
+        for key_group, sent in keys.items():
+            # A key that was never written may be rejected as unknown.
+            exists = any(attempt.served or is_outage_error(attempt.completion) for attempt in sent)
+            if exists and len(sent) - _count_served(sent) >= MIN_FAILURES:
+                usual = _estimate_usual_share(peers, self._after(sent), _is_unserved)
+                significance = SIGNIFICANCE / (len(keys) * len(sent))
+                standard = OutcomeStandard(usual, ANY, significance=significance)
+                found += self._find_unserved(key_group, sent, standard)
+        return found
+
+    @cached_property
+    def _operation_groups(self) -> list[tuple[RequestGroup, list[Attempt]]]:
+        """The requests that show whether any node serves: all together, and by operation.
+
+        A failure at one node while another serves is left to the groups of that node. An operation
+        that never worked is left to `list_unserved_operations` and the plan's thresholds.
+        """
+        attempts = [
+            attempt
+            for attempt in self._omit_misdirected(self._attempts)
+            if attempt.invoke.index not in self._served_elsewhere
         ]
-        scopes += self._group_by_node()
-        for group, attempts in scopes:
-            yield group, attempts, self._require_half(attempts)
+        by_kind = group_by(attempts, lambda attempt: RequestGroup(attempt.kind))
+        groups = [(ALL_REQUESTS, attempts), *by_kind.items()]
+        return [(group, sent) for group, sent in groups if _count_served(sent)]
 
-        for scope, attempts in scopes:
-            peers = [*self._before(attempts), *self._after(attempts)] if self._faults else attempts
-            if not (scope.f and _count_served(peers)):
-                continue
-            keys = self._group_by_key(scope, attempts)
-            for group, sent in keys.items():
-                # A key that was never written may be rejected as unknown.
-                exists = any(
-                    attempt.served or is_outage_error(attempt.completion) for attempt in sent
-                )
-                if exists and len(sent) - _count_served(sent) >= MIN_FAILURES:
-                    usual = _estimate_usual_share(peers, self._after(sent), _is_unserved)
-                    significance = SIGNIFICANCE / (len(keys) * len(sent))
-                    yield group, sent, OutcomeStandard(usual, ANY, significance=significance)
+    @cached_property
+    def _commit_groups(self) -> list[tuple[RequestGroup, list[Attempt]]]:
+        """The transactions of each kind, of which only those that committed count as served.
 
-    def _require_half(self, attempts: Sequence[_Attempt]) -> OutcomeStandard:
-        """Require half of the share that was served before the faults, or any without faults."""
+        A healthy system may abort any share of its transactions, but not all of them.
+        """
+        return [
+            (group, [replace(attempt, served=attempt.completion.type == OK) for attempt in sent])
+            for group, sent in self._operation_groups
+            if group.f in (READ_ONLY_TXN, WRITING_TXN)
+        ]
+
+    @cached_property
+    def _served_elsewhere(self) -> set[int]:
+        """The indices of failed requests to a named node, for a key that another node serves.
+
+        The other node must have served its last such request, and before this one failed.
+        """
+        named = [attempt for attempt in self._after(self._all_attempts) if attempt.invoke.node]
+        indices = set()
+        by_key = group_by(named, lambda attempt: (attempt.kind, str(attempt.invoke.key)))
+        for sent in by_key.values():
+            last_attempts = {attempt.node: attempt for attempt in sent}
+            served_at = [last.invoke.time for last in last_attempts.values() if last.served]
+            since = min(served_at, default=sys.maxsize)
+            for attempt in sent:
+                if not attempt.served and attempt.completion.time >= since:
+                    indices.add(attempt.invoke.index)
+        return indices
+
+    def _require_half(self, group: RequestGroup, attempts: Sequence[Attempt]) -> OutcomeStandard:
+        """Require half of the share that was served before the faults, or any without faults.
+
+        A node that had too few requests before the faults is compared with the whole system.
+        """
         if not self._faults or not _count_served(self._after(attempts)):
             return OutcomeStandard(_MAX_USUAL_SHARE, ANY)
-        before = self._before(attempts)
+        sample: Sequence[Attempt] = self._before(attempts)
+        if group.node and len(sample) < MIN_SAMPLE:
+            sample = self._after(self._by_f[group.f] if group.f else self._attempts)
         usual = 1.0
-        if len(before) >= MIN_SAMPLE:  # Underestimate it, the more so the fewer requests it has.
-            usual = max(_count_served(before), 1) / (len(before) + 1)
+        if len(sample) >= MIN_SAMPLE:  # Underestimate it, the more so the fewer requests it has.
+            usual = max(_count_served(sample), 1) / (len(sample) + 1)
         return OutcomeStandard(min(usual, _MAX_USUAL_SHARE), usual / 2)
 
-    def _omit_misdirected(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
+    def _omit_misdirected(self, attempts: Sequence[Attempt]) -> list[Attempt]:
         """Omit the requests that went to one node while it was another's turn to serve them.
 
         If only the leader serves, the share would otherwise depend on how many clients use it. A
@@ -413,9 +538,9 @@ class RecoveryAnalysis:
         before, during and after the faults. Between turns, each node that has one counts.
         """
 
-        def find_phase(attempt: _Attempt) -> tuple[str, bool, bool]:
+        def find_phase(attempt: Attempt) -> tuple[str, bool, bool]:
             time = attempt.invoke.time
-            return attempt.invoke.f, time >= self._faults_start, time >= self.faults_end
+            return attempt.kind, time >= self._faults_start, time >= self.faults_end
 
         kept = []
         for sent in group_by(attempts, find_phase).values():
@@ -434,59 +559,55 @@ class RecoveryAnalysis:
                     kept.append(attempt)
         return sorted(kept, key=lambda attempt: attempt.invoke.time)
 
-    def _has_tried_every_node(self, found: Disruption, attempts: Sequence[_Attempt]) -> bool:
-        """Return False if the requests chose their nodes, and avoided one that may still serve."""
-        tried = {a.invoke.node for a in self._after(_sent_since(attempts, found.last_served))}
-        serving = {a.completion.node for a in attempts if a.served} - {UNSET}
-        return UNSET in tried or serving <= tried | self._damaged_nodes
+    @cached_property
+    def _home_node_groups(self) -> dict[RequestGroup, list[Attempt]]:
+        """The requests of each node's clients, which may fail over or follow redirects."""
+        return self._group_by_node(
+            attempt for attempt in self._attempts if attempt.served or not attempt.invoke.node
+        )
 
-    def _group_by_node(self) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
-        """Yield the requests that each node must serve: all together, and by operation.
+    def _group_by_named_node(self) -> dict[RequestGroup, list[Attempt]]:
+        """Group the requests that name their node, together with those that it served itself.
 
-        A node legitimately stops serving if only the leader serves, or if it was removed. An
-        operation is therefore included only if every node served it before the faults. If they
-        began too early to tell, a node is included if it alone fails, with server errors.
+        The successes of a node's clients must not hide that they have all moved to other nodes.
         """
-        by_node = group_by(self._attempts, lambda attempt: attempt.node)
-        nodes = {*self._placement.nodes, *by_node} - {""}
-        evidence = [event.evidence for event in nemesis_events(self._nemesis)]
-        if (
-            len(nodes) < 2
-            or sum(counts.get("removed", 0) - counts.get("added", 0) for counts in evidence) > 0
-        ):
-            return
-        if len(self._before(self._attempts)) < MIN_SAMPLE * len(nodes):
-            idle = nodes - _find_serving_nodes(self._after(self._attempts)) - self._damaged_nodes
-            if len(idle) == 1:
-                late = self._after(by_node.get(min(idle), []))
-                if late and all(is_server_error(attempt.completion) for attempt in late):
-                    yield RequestGroup(node=min(idle)), late
-            return
+        return self._group_by_node(
+            attempt if attempt.invoke.node else replace(attempt, node=attempt.responder)
+            for attempt in self._attempts
+            if attempt.served or attempt.invoke.node
+        )
 
-        common = [
-            f
-            for f, attempts in self._by_f.items()
-            if not may_block(attempts[0].invoke)
-            and _find_serving_nodes(self._before(attempts)) >= nodes
-        ]
-        if not common:
-            return
-        for node in sorted(nodes):
-            yield (
-                RequestGroup(node=node),
-                [attempt for attempt in by_node[node] if attempt.invoke.f in common],
-            )
-            for f in common:
-                yield (
-                    RequestGroup(f, node),
-                    [attempt for attempt in by_node[node] if attempt.invoke.f == f],
-                )
+    def _group_by_node(self, attempts: Iterable[Attempt]) -> dict[RequestGroup, list[Attempt]]:
+        """Group requests by node: all together, and by operation.
+
+        A follower's refusal counts as served, because the node does what its role requires.
+        """
+        kinds = {
+            kind
+            for kind, sent in self._by_f.items()
+            if _count_served(sent) and not may_block(sent[0].invoke)
+        }
+        by_node = group_by(attempts, lambda attempt: attempt.node)
+        by_node.pop("", None)
+        if len(by_node) < 2:
+            return {}
+        groups = {}
+        for node in sorted(by_node):
+            sent = [
+                replace(attempt, served=True) if attempt.excuse is Excuse.ROLE else attempt
+                for attempt in by_node[node]
+                if attempt.kind in kinds
+            ]
+            if sent:
+                groups[RequestGroup(node=node)] = sent
+            groups |= group_by(sent, lambda attempt: RequestGroup(attempt.kind, attempt.node))
+        return groups
 
     def _group_by_key(
-        self, scope: RequestGroup, attempts: Sequence[_Attempt]
-    ) -> dict[RequestGroup, list[_Attempt]]:
+        self, scope: RequestGroup, attempts: Sequence[Attempt]
+    ) -> dict[RequestGroup, list[Attempt]]:
         """Group requests by each of their keys, and by the age of the values that they refer to."""
-        groups: dict[RequestGroup, list[_Attempt]] = {}
+        groups: dict[RequestGroup, list[Attempt]] = {}
         for attempt in attempts:
             for key in _list_keys(attempt.invoke):
                 groups.setdefault(replace(scope, key=key), []).append(attempt)
@@ -502,8 +623,8 @@ class RecoveryAnalysis:
         return list(find_value_references(self._calls))
 
     def _group_by_age(
-        self, reference: ValueReference, attempts: Sequence[_Attempt]
-    ) -> Iterator[tuple[RequestGroup, list[_Attempt]]]:
+        self, reference: ValueReference, attempts: Sequence[Attempt]
+    ) -> Iterator[tuple[RequestGroup, list[Attempt]]]:
         """Yield, for each fault from the last to the first, the requests for older values."""
         for start in sorted({fault.start for fault in self._faults}, reverse=True):
             old = [a for a in attempts if reference.creation_time(a.invoke) < start]
@@ -540,7 +661,7 @@ class RecoveryAnalysis:
                 if len(values) >= MIN_SAMPLE and all(map(_is_rejected, old)):
                     yield from self._compare(symptom, group, old, is_bad, _NO_NEW_ERRORS, 0)
 
-    def _spans_fault(self, reference: ValueReference, attempt: _Attempt) -> bool:
+    def _spans_fault(self, reference: ValueReference, attempt: Attempt) -> bool:
         """Return whether a fault was active between the creation of a value and this use of it."""
         created = reference.creation_time(attempt.invoke)
         return any(created <= f.end and f.start <= attempt.completion.time for f in self._faults)
@@ -603,21 +724,28 @@ class RecoveryWatcher:
         self._last_served: dict[str, int] = {}
         self._first_extra: int | None = None
         self._next_analysis = 0
+        self._is_satisfied = False  # The last analysis saw enough, and nothing has failed since.
 
     def record(self, event: Op) -> None:
         """Process the next event of the history."""
         if event.process == NEMESIS:
             self._nemesis_ops.append(replace(event, index=len(self._nemesis_ops)))
         elif event.type == INVOKE:
-            self._pending[event.process] = self._last_sent[event.f] = len(self._calls)
+            self._pending[event.process] = len(self._calls)
+            self._last_sent[classify_operation(event)] = len(self._calls)
             self._calls.append(Call(event, None))
         elif (index := self._pending.pop(event.process, None)) is not None:
             self._calls[index] = Call(self._calls[index].invoke, event)
-            if is_served(event) and index >= self._last_served.get(event.f, 0):
-                self._last_served[event.f] = index
+            kind = classify_operation(self._calls[index].invoke)
+            if not is_served(event):
+                self._is_satisfied = False
+            elif index >= self._last_served.get(kind, 0):
+                self._last_served[kind] = index
 
     def needs_requests(self, now: Nanos) -> bool:
         """Return whether clients should continue. Call this only after the last fault."""
+        if self._is_satisfied:
+            return False
         if self._first_extra is None:
             self._first_extra = len(self._calls)
         extra = len(self._calls) - self._first_extra
@@ -633,6 +761,7 @@ class RecoveryWatcher:
             self._calls, History(self._nemesis_ops), self._placement, self._limit
         )
         if not analysis.needs_requests(now, self._depth):
+            self._is_satisfied = True
             return False
         # An analysis reads the whole run, so repeat it less often as the run grows.
         self._next_analysis = len(self._calls) + 1 + extra // 10 + len(self._calls) // 50
@@ -653,24 +782,35 @@ def _ends_with(found: Disruption, other: Disruption) -> bool:
     )
 
 
-def _sent_since(attempts: Sequence[_Attempt], time: Nanos) -> Sequence[_Attempt]:
+def _sent_since(attempts: Sequence[Attempt], time: Nanos) -> Sequence[Attempt]:
     return attempts[bisect_left(attempts, time, key=lambda attempt: attempt.invoke.time) :]
 
 
-def _count_served(attempts: Sequence[_Attempt]) -> int:
+def _count_served(attempts: Sequence[Attempt]) -> int:
     return sum(1 for attempt in attempts if attempt.served)
 
 
-def _find_serving_nodes(attempts: Sequence[_Attempt]) -> set[NodeId]:
-    return {
-        node
-        for node, sent in group_by(attempts, lambda attempt: attempt.node).items()
-        if len(sent) >= MIN_SAMPLE and 2 * _count_served(sent) > len(sent)
-    }
+def _has_worked_with_peer(
+    group: RequestGroup, groups: Mapping[RequestGroup, Sequence[Attempt]]
+) -> bool:
+    """Return whether a node once worked at the same time as another.
+
+    Otherwise it may be a standby or a former leader that is not meant to answer clients.
+    """
+    for other, attempts in groups.items():
+        if other.f == group.f and other.node != group.node:
+            both = sorted([*groups[group], *attempts], key=lambda attempt: attempt.invoke.time)
+            if serve_concurrently(both, {group.node, other.node}):
+                return True
+    return False
+
+
+def _without_baseline(found: Disruption) -> Disruption:
+    return replace(found, has_baseline=False, is_overdue=False)
 
 
 def _estimate_usual_share(
-    peers: Sequence[_Attempt], suspects: Sequence[_Attempt], is_bad: Callable[[_Attempt], bool]
+    peers: Sequence[Attempt], suspects: Sequence[Attempt], is_bad: Callable[[Attempt], bool]
 ) -> float:
     """Estimate the share of good `peers`, apart from the longest bad series of `suspects`."""
     longest = max((len(list(run)) for bad, run in groupby(suspects, is_bad) if bad), default=0)
@@ -686,26 +826,26 @@ def _list_keys(invocation: Op) -> list[str]:
 
 
 def _unless_seen_in(
-    baseline: Sequence[_Attempt], is_bad: Callable[[_Attempt], bool]
-) -> Callable[[_Attempt], bool]:
+    baseline: Sequence[Attempt], is_bad: Callable[[Attempt], bool]
+) -> Callable[[Attempt], bool]:
     """Restrict `is_bad` to the error codes that `baseline` does not have."""
     known = {str(attempt.completion.code) for attempt in baseline}
     return lambda attempt: is_bad(attempt) and str(attempt.completion.code) not in known
 
 
-def _is_unserved(attempt: _Attempt) -> bool:
+def _is_unserved(attempt: Attempt) -> bool:
     return not attempt.served
 
 
-def _has_unserved_step(attempt: _Attempt) -> bool:
+def _has_unserved_step(attempt: Attempt) -> bool:
     return not attempt.served or attempt.completion.served is False
 
 
-def _is_error_reply(attempt: _Attempt) -> bool:
+def _is_error_reply(attempt: Attempt) -> bool:
     return not attempt.served and attempt.completion.code != "timeout"  # Busy machines time out.
 
 
-def _is_rejected(attempt: _Attempt) -> bool:
+def _is_rejected(attempt: Attempt) -> bool:
     """Return whether a request got a rejection that the plan does not declare."""
     completion = attempt.completion
     if completion.type == OK or completion.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
@@ -713,5 +853,5 @@ def _is_rejected(attempt: _Attempt) -> bool:
     return completion.served is True and completion.declared is not True
 
 
-def _is_rejected_despite_login(attempt: _Attempt) -> bool:
+def _is_rejected_despite_login(attempt: Attempt) -> bool:
     return _is_rejected(attempt) and not is_access_denied(attempt.completion)

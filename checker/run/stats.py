@@ -6,6 +6,7 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import count_sorted, group_by
 from weaklink.checker.base.violation import result_from_violations
+from weaklink.harness.client.served import classify_operation
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
@@ -32,6 +33,11 @@ class StatsChecker:
             ),
             "by_error": count_sorted(str(op.code) for op in completions if op.error is not UNSET),
         }
+        if "txn" in by_f:
+            by_kind = group_by(by_f["txn"], lambda call: classify_operation(call.invoke))
+            data["transactions"] = {
+                kind: count_sorted(map(_outcome_type, by_kind[kind])) for kind in sorted(by_kind)
+            }
         none_ok = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation succeeded")
         return result_from_violations(history, [], data, None if OK in data else none_ok)
 

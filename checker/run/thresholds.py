@@ -12,12 +12,20 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval, merge_intervals
+from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.run.disruptions import MIN_FAILURES
 from weaklink.harness.analysis.fault_intervals import (
     QuorumLoss,
     find_fault_intervals,
     find_quorum_losses,
 )
-from weaklink.harness.client.served import PLAIN_READ_OPS
+from weaklink.harness.analysis.operation_counts import count_operations
+from weaklink.harness.client.served import (
+    PLAIN_READ_OPS,
+    WRITING_TXN,
+    classify_operation,
+    is_read_micro_op,
+)
 from weaklink.harness.contracts.checker import (
     CheckBudget,
     Checker,
@@ -32,6 +40,13 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
 
+_MANY_ATTEMPTS = 20
+_OUTAGE_REMEDY = (
+    "If these faults are meant to stop the system, or end before it can fail over, set "
+    "`thresholds: {min_ok_ops_during_faults: 0}` in the plan. To make a long outage a failure, "
+    "set `max_outage`."
+)
+
 
 def _or_default(threshold: int | UnsetType, default: int) -> int:
     return default if threshold is UNSET else threshold
@@ -42,6 +57,16 @@ def _describe_timeouts(history: History) -> list[str]:
     errors = [call.last_op.error for call in history.calls if call.completion and not call.is_ok]
     timeouts = sum(error == "timeout" for error in errors)
     return [f"{pluralize(timeouts, 'operation')} timed out"] if timeouts > len(errors) / 2 else []
+
+
+def _find_broken_operation(history: History) -> str:
+    """Return an operation that never succeeded in so many attempts that more would not help."""
+    for kind, calls in group_by(
+        history.calls, lambda call: classify_operation(call.invoke)
+    ).items():
+        if len(calls) >= _MANY_ATTEMPTS and not any(call.is_ok for call in calls):
+            return kind
+    return ""
 
 
 def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
@@ -55,11 +80,15 @@ def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
 
 
 class _Shortfall(NamedTuple):
-    """A missed threshold. `counts` has each count below `minimum`, by the phrase that states it."""
+    """A missed threshold. `counts` has each count below `minimum`, by the phrase that states it.
+
+    `stopping_faults` are the kinds of fault during which clients kept trying, and never succeeded.
+    """
 
     key: str
     minimum: int
     counts: Mapping[str, int]
+    stopping_faults: Sequence[str] = ()
 
     def __str__(self) -> str:
         return (
@@ -113,12 +142,25 @@ class ThresholdChecker(StagedChecker):
         remedy = suggest_lower_thresholds(
             {shortfall.key: min(shortfall.counts.values()) for shortfall in shortfalls}
         )
+        if len(shortfalls) == 1 and shortfalls[0].stopping_faults:
+            kinds = [f"`{kind}`" for kind in shortfalls[0].stopping_faults]
+            message = (
+                "the system was safe but unavailable: no violation was found, but no operation "
+                f"succeeded during {join_with_conjunction(kinds, 'or')} faults"
+            )
+            remedy = _OUTAGE_REMEDY
+        elif shortfalls[0].key == "min_ok_ops" and (kind := _find_broken_operation(history)):
+            remedy = f"Every `{kind}` failed. Look for the cause in its errors and the nodes' logs."
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         finding = FindingCode.TOO_FEW_OPERATIONS.finding(
             message, remedy=remedy, succeeded=dict(succeeded)
         )
         for result in chain([first], stages):
-            yield replace(result, verdict=Verdict.UNKNOWN, message=message, findings=(finding,))
+            # A statement such as "strict serializable" would read as a verdict.
+            data = {key: value for key, value in result.data.items() if key != "statement"}
+            yield replace(
+                result, verdict=Verdict.UNKNOWN, message=message, data=data, findings=(finding,)
+            )
 
     def find_shortfalls(self, history: History) -> list[str]:
         """Describe each minimum number of successful operations that the history does not reach."""
@@ -133,6 +175,8 @@ class ThresholdChecker(StagedChecker):
             for f in sorted(self._required_ops)
             if by_f[f] < self._min_ok_ops
         }
+        if "txn" in self._required_ops and by_f["txn"] >= self._min_ok_ops:
+            operations |= self._find_transaction_shortfalls(history)
         has_reads = any(f in PLAIN_READ_OPS for f in self._required_ops)
         reads = {
             f"{node} served {pluralize(by_node[node], 'read')}": by_node[node]
@@ -146,6 +190,27 @@ class ThresholdChecker(StagedChecker):
         )
         return [shortfall for shortfall in shortfalls if shortfall.counts]
 
+    def _find_transaction_shortfalls(self, history: History) -> dict[str, int]:
+        """Return the number of successful transactions that write, and that read, if it is low.
+
+        Transactions that only read an empty database are trivially serializable, and so are writes
+        that no transaction observes.
+        """
+        transactions = [
+            call
+            for call in history.calls
+            if call.invoke.f == "txn" and isinstance(call.invoke.value, list | tuple)
+        ]
+        writing = [call for call in transactions if classify_operation(call.invoke) == WRITING_TXN]
+        reading = [call for call in transactions if any(map(is_read_micro_op, call.invoke.value))]
+        counts = {}
+        for access, calls in (("a write", writing), ("a read", reading)):
+            count = sum(1 for call in calls if call.is_ok)
+            # With `read_ratio: 0`, the few final reads are the only ones.
+            if count < min(self._min_ok_ops, len(calls)):
+                counts[f"{pluralize(count, 'transaction')} with {access} succeeded"] = count
+        return counts
+
     def _find_fault_shortfall(self, history: History) -> _Shortfall:
         """Find the kinds of fault during which too few operations succeeded."""
         faults = find_fault_intervals(history)
@@ -153,12 +218,18 @@ class ThresholdChecker(StagedChecker):
         min_ok = self._min_ok_ops_during_faults
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         counts = {}
+        stopping_faults = []
         for kind in dict.fromkeys(fault.kind for fault in faults):
-            spans = [(fault.start, fault.effect_end) for fault in faults if fault.kind == kind]
+            injections = [fault for fault in faults if fault.kind == kind]
+            spans = [(fault.start, fault.effect_end) for fault in injections]
             count = sum(
                 bisect_right(ok_times, end) - bisect_left(ok_times, start)
                 for start, end in merge_intervals(spans)
             )
             if count < min_ok and not all(_mostly_lacks_quorum(span, no_quorum) for span in spans):
                 counts[f"{pluralize(count, 'operation')} succeeded during `{kind}` faults"] = count
-        return _Shortfall("min_ok_ops_during_faults", min_ok, counts)
+                operations = count_operations(history, injections).values()
+                attempts = sum(operation.attempted_during_faults for operation in operations)
+                if not count and attempts >= MIN_FAILURES:
+                    stopping_faults.append(kind)
+        return _Shortfall("min_ok_ops_during_faults", min_ok, counts, stopping_faults)

@@ -52,6 +52,7 @@ class NemesisEvent(Struct, frozen=True):
         delayed_by: The package that it last waited for, "" for its own, or `KILL_POINT`.
         remaining: The nodes that a rolling fault has yet to reach.
         groups: For a partition with `groups`, the nodes of each group.
+        holds_for: The longest time for which the fault holds a message or a sync.
     """
 
     f: str
@@ -71,6 +72,7 @@ class NemesisEvent(Struct, frozen=True):
     delayed_by: str = ""
     remaining: tuple[str, ...] = ()
     groups: Sequence[Sequence[str]] = ()
+    holds_for: Nanos = 0
 
     @property
     def name(self) -> str:
@@ -103,6 +105,7 @@ class FaultInterval(Struct, frozen=True):
         is_permanent: Whether the fault is a change that was never undone, such as an upgrade. The
             interval is then the time that it took to apply.
         groups: For a partition with `groups`, the nodes of each group.
+        holds_for: The longest time for which the fault holds a message or a sync.
     """
 
     kind: str
@@ -119,6 +122,12 @@ class FaultInterval(Struct, frozen=True):
     short_labels: tuple[str, ...] = ()
     is_permanent: bool = False
     groups: Sequence[Sequence[str]] = ()
+    holds_for: Nanos = 0
+
+    @property
+    def delays_end(self) -> Nanos:
+        """The time by which every message and sync that the fault delayed is due."""
+        return self.end + self.holds_for
 
     @property
     def effect_end(self) -> Nanos:
@@ -181,6 +190,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         delayed_by=str(report.get("delayed_by") or ""),
         remaining=tuple(map(str, remaining)) if isinstance(remaining, list | tuple) else (),
         groups=report.get("groups", ()) if "package" in request else (),
+        holds_for=report.get("holds_for", 0) if "package" in request else 0,
     )
 
 
@@ -360,6 +370,7 @@ def _make_fault_interval(
         detail=event.description,
         short_labels=(short_label,),
         groups=event.groups,
+        holds_for=event.holds_for,
     )
 
 

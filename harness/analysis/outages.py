@@ -12,9 +12,9 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.client.served import is_served, may_block, was_sent
+from weaklink.harness.client.served import classify_operation, is_served, may_block, was_sent
 from weaklink.harness.history.formatting import join_with_conjunction
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
@@ -78,12 +78,12 @@ def _is_answer(completion: Op) -> bool:
 
 
 def find_longest_failure_series(
-    history: History, since: Nanos, max_idle: float = inf
+    calls: Sequence[Call], since: Nanos, max_idle: float = inf
 ) -> tuple[str, Outage]:
     """Find the longest series of requests of one operation or key, of which none was served.
 
     Args:
-        history: The history.
+        calls: The clients' calls.
         since: The time before which failures do not count.
         max_idle: How long the series may go without a pending request, in nanoseconds. The system
             may or may not have worked in that time.
@@ -94,11 +94,13 @@ def find_longest_failure_series(
     current: dict[str, Outage] = {}
     name = ""
     longest = Outage(0, 0)
-    for call in sorted(history.calls, key=lambda call: call.end_time):
+    for call in sorted(calls, key=lambda call: call.end_time):
         op = call.completion
         if op is None or op.time < since or not was_sent(op):
             continue
-        scopes = [f"`{op.f}`"] if op.key is UNSET else [f"`{op.f}`", f"key {op.key}"]
+        scopes = [f"`{classify_operation(call.invoke)}`"]
+        if op.key is not UNSET:
+            scopes.append(f"key {op.key}")
         for scope in scopes:
             earlier = current.pop(scope, None)
             if is_served(op):
@@ -113,31 +115,40 @@ def find_longest_failure_series(
     return name, longest
 
 
-def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tuple[str, Outage]:
+def find_longest_outage(
+    history: History, faults: Sequence[FaultInterval], calls: Sequence[Call]
+) -> tuple[str, Outage]:
     """Find the longest outage of the whole system, of one operation, or of one key.
 
     The start-up is no outage. It lasts until the first served request or the first fault. Neither
     is the wait of an operation that may block in a healthy system, as on a held lock.
 
+    Args:
+        history: The history.
+        faults: Its faults.
+        calls: Those of its calls that show whether the system was available.
+
     Returns:
         The operation or key, and the outage. The former is "" if nothing at all was served for at
             least nine tenths of that time.
     """
-    ignored = set[int]()
-    for call in history.calls:
+    kinds: dict[int, str] = {}  # By the index of each invocation and completion that counts.
+    for call in calls:
         if not was_sent(call.last_op):
-            ignored.update((call.invoke.index, call.last_op.index))
-        elif may_block(call.invoke) and (call.completion is None or is_served(call.completion)):
-            ignored.add(call.invoke.index)
-            if not _is_answer(call.last_op):
-                ignored.add(call.last_op.index)
-    ops = [op for op in _client_ops_by_time(history) if op.index not in ignored]
+            continue
+        kind = classify_operation(call.invoke)
+        is_wait = may_block(call.invoke) and (call.completion is None or is_served(call.completion))
+        if not is_wait:
+            kinds[call.invoke.index] = kind
+        if call.completion is not None and (not is_wait or _is_answer(call.completion)):
+            kinds[call.completion.index] = kind
+    ops = [op for op in _client_ops_by_time(history) if op.index in kinds]
     first_answer = next((op.time for op in ops if op.type != INVOKE and _is_answer(op)), 0)
     started = min([first_answer, *(fault.start for fault in faults)])
     trackers = defaultdict(_OutageTracker, {"": _OutageTracker()})
     for op in ops:
         trackers[""].record(op)
-        trackers[op.f].record(op)
+        trackers[kinds[op.index]].record(op)
 
     end = _history_end(history)
     name = ""
@@ -149,7 +160,7 @@ def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tu
                 name = f"`{f}`" if f else ""
                 longest = Outage(start, outage.end)
     # Requests for one key are rare, so the wait for the next one must not count.
-    scope, series = find_longest_failure_series(history, started, IDLE_THRESHOLD)
+    scope, series = find_longest_failure_series(calls, started, IDLE_THRESHOLD)
     if series.length > longest.length:
         name = scope
         longest = series

@@ -28,6 +28,8 @@ class NoteCode(StrEnum):
     CONTROLLER_STALLED = "controller-stalled"
     ADAPTER_METHOD_FAILED = "adapter-method-failed"
     NODE_RESTARTED = "node-restarted"
+    REPLICA_CAUGHT_UP = "replica-caught-up"
+    FULL_NODE_EXITED = "full-node-exited"
     DAMAGED_NODE_EXITED = "damaged-node-exited"
     NO_NETWORK_ISOLATION = "no-network-isolation"
     SERVICE_UNREACHABLE = "service-unreachable"

@@ -14,6 +14,8 @@ from msgspec import UNSET
 from weaklink.harness.history.op import FAIL, OK, Op
 
 PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
+READ_ONLY_TXN = "read-only txn"
+WRITING_TXN = "writing txn"
 # A healthy system never rejects these indefinitely, unlike a compare-and-set or a dequeue.
 _UNCONDITIONAL_OPS = frozenset(
     {*PLAIN_READ_OPS, "elements", "write", "put", "set", "add", "append", "insert", "increment",
@@ -30,11 +32,38 @@ _OUTAGE_ERRORS = frozenset(
     {"connection-lost", "unavailable", "not-leader", "malformed-response", "failed",
      "invalid-statement", "status-407", "status-408", "status-429"}
 )  # fmt: skip
+# The client got no usable answer from the node.
+_NO_ANSWER_ERRORS = frozenset({"timeout", "connection-lost", "unavailable", "malformed-response"})
 # Messages with which Redis and SQL servers reject a request because of the server's state.
 _SERVER_STATE_MESSAGE = re.compile(
     r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
     r"|read.?only|permission denied"
 )
+
+
+def classify_operation(op: Op) -> str:
+    """Return the operation's name, or for a transaction, whether it writes.
+
+    A system may serve all reads and no writes, so each kind must be shown to work separately.
+
+    >>> from weaklink.harness.history.op import invoke
+    >>> classify_operation(invoke("txn", [["r", 1, None], ["append", 1, 5]]))
+    'writing txn'
+    """
+    if op.f != "txn" or not isinstance(op.value, list | tuple):
+        return op.f
+    for micro_op in op.value:
+        if not is_read_micro_op(micro_op):
+            return WRITING_TXN
+    return READ_ONLY_TXN
+
+
+def is_read_micro_op(micro_op: object) -> bool:
+    """Return whether a part of a transaction, such as `["r", key, None]`, only reads."""
+    match micro_op:
+        case ["r" | "poll", *_]:
+            return True
+    return False
 
 
 def is_served(completion: Op) -> bool:
@@ -57,6 +86,11 @@ def was_sent(completion: Op) -> bool:
     return bool(completion.code != "not-sent")
 
 
+def was_answered(completion: Op) -> bool:
+    """Return whether the node responded to a request, even if only with an error."""
+    return str(completion.code) not in _NO_ANSWER_ERRORS
+
+
 def may_block(op: Op) -> bool:
     """Return whether an operation may time out in a healthy system, as on a held lock."""
     return _builtin_name(op) in _BLOCKING_OPS
@@ -69,10 +103,10 @@ def is_outage_error(completion: Op) -> bool:
     code = str(completion.code)
     if code == "refused":
         return bool(_SERVER_STATE_MESSAGE.search(str(completion.error)))
-    return code in _OUTAGE_ERRORS or is_server_error(completion) or is_access_denied(completion)
+    return code in _OUTAGE_ERRORS or _is_server_error(completion) or is_access_denied(completion)
 
 
-def is_server_error(completion: Op) -> bool:
+def _is_server_error(completion: Op) -> bool:
     """Return whether a node failed to process a request, as opposed to declining it."""
     return str(completion.code).startswith(("timeout", "status-5"))
 

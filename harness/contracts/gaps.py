@@ -27,6 +27,7 @@ class GapCode(StrEnum):
     STUB_REQUEST_INVALID = "stub-request-invalid"
     STUB_NOT_CALLED = "stub-not-called"
     RECOVERY_NOT_CHECKED = "recovery-not-checked"
+    NODE_NOT_SERVING = "node-not-serving"
     ERRORS_NOT_STOPPED = "errors-not-stopped"
     BROKEN_CONNECTION_KEPT = "broken-connection-kept"
     NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"

@@ -609,6 +609,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         delay: How long the operation waited, in nanoseconds.
         delayed_by: The package that it last waited for, or else `KILL_POINT`.
         groups: For a partition with `groups`, the nodes of each group.
+        holds_for: The longest time for which the fault holds a message or a sync, in nanoseconds.
+            Healing the fault does not release them.
     """
 
     fault: str
@@ -624,6 +626,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     delay: Nanos = 0
     delayed_by: str = ""
     groups: tuple[tuple[NodeId, ...], ...] = ()
+    holds_for: Nanos = 0
 
 
 # Other names that a plan may use for a fault. Reports repeat the name that the plan used.

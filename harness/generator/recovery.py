@@ -105,6 +105,7 @@ class UntilRecovered(Struct, frozen=True):
     timeout: Nanos
     observer: RecoveryObserver
     deadline: Nanos = -1  # -1 until the last nemesis operation has completed.
+    is_draining: bool = False  # The observer was satisfied, but pending requests may still fail.
 
     wants_events = True
 
@@ -120,15 +121,17 @@ class UntilRecovered(Struct, frozen=True):
             if type(fault) is not Pending:
                 return fault, replace(self, nemesis=faults)
             wake_at = fault.at
-        elif ctx.time >= wake_at or not self.observer.needs_requests(ctx.time):
+        elif ctx.time >= wake_at:
             return None
+        elif (self.is_draining and not ctx.is_idle) or not self.observer.needs_requests(ctx.time):
+            return None if ctx.is_idle else (Pending(wake_at), replace(self, is_draining=True))
         step = self.clients.op(ctx)
         if step is None:
             return None if self.deadline >= 0 else (Pending(wake_at), replace(self, nemesis=faults))
         result, next_gen = step
         if type(result) is Pending:
             result = Pending(min(wake_at, result.at))
-        return result, replace(self, clients=next_gen, nemesis=faults)
+        return result, replace(self, clients=next_gen, nemesis=faults, is_draining=False)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass a history event to the observer and to both generators."""

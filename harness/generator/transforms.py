@@ -8,7 +8,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.client.served import was_answered
 from weaklink.harness.generator.base import (
     LOG,
     NOTHING,
@@ -222,6 +223,7 @@ class RetryAttempt(Struct, frozen=True):
     index: int
     remaining: int
     op: Op
+    first_sent: Nanos | None = None
 
 
 class RetryGenerator(Struct, frozen=True):
@@ -230,6 +232,7 @@ class RetryGenerator(Struct, frozen=True):
     backoff: Nanos
     queue: tuple[RetryAttempt, ...]  # Sorted by (due, index).
     pending: Mapping[ProcessId, RetryAttempt] = {}
+    answer_timeout: Nanos = 0
 
     wants_events = True
 
@@ -245,8 +248,10 @@ class RetryGenerator(Struct, frozen=True):
         result, _ = step
         if isinstance(result, Pending):
             return result, self
+        if first.first_sent is None:
+            first = replace(first, first_sent=ctx.time)
         pending = {**self.pending, result.process: first}
-        return result, RetryGenerator(self.backoff, self.queue[1:], pending)
+        return result, replace(self, queue=self.queue[1:], pending=pending)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Queue a retry if `event` completes an attempt unsuccessfully and attempts remain."""
@@ -256,25 +261,28 @@ class RetryGenerator(Struct, frozen=True):
         pending = {
             process: other for process, other in self.pending.items() if process != event.process
         }
-        if event.type == OK or attempt.remaining <= 1:
-            return RetryGenerator(self.backoff, self.queue, pending)
-        next_attempt = RetryAttempt(
-            ctx.time + self.backoff, attempt.index, attempt.remaining - 1, attempt.op
-        )
+        assert attempt.first_sent is not None
+        may_wait = ctx.time < attempt.first_sent + self.answer_timeout and not was_answered(event)
+        if event.type == OK or (attempt.remaining <= 1 and not may_wait):
+            return replace(self, pending=pending)
+        backoff = self.backoff if attempt.remaining > 1 else SECOND
+        next_attempt = replace(attempt, due=ctx.time + backoff, remaining=attempt.remaining - 1)
         queue = tuple(
             sorted((*self.queue, next_attempt), key=lambda queued: (queued.due, queued.index))
         )
-        return RetryGenerator(self.backoff, queue, pending)
+        return replace(self, queue=queue, pending=pending)
 
 
-def retry(ops: tuple[Op, ...] | list[Op], max_attempts: int, backoff: Nanos) -> Generator:
+def retry(
+    ops: tuple[Op, ...] | list[Op], max_attempts: int, backoff: Nanos, *, answer_timeout: Nanos = 0
+) -> Generator:
     """Emit each of `ops`, retrying after `backoff` nanoseconds until it completes ok.
 
-    Each op is attempted at most `max_attempts` times.
+    Each op is attempted `max_attempts` times. If its node does not answer, it is then repeated once
+    a second, until `answer_timeout` nanoseconds have passed since its first attempt.
     """
-    return RetryGenerator(
-        backoff, tuple(RetryAttempt(0, i, max_attempts, op) for i, op in enumerate(ops))
-    )
+    queue = tuple(RetryAttempt(0, i, max_attempts, op) for i, op in enumerate(ops))
+    return RetryGenerator(backoff, queue, answer_timeout=answer_timeout)
 
 
 class TraceGenerator(Struct, frozen=True):

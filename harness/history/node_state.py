@@ -18,6 +18,8 @@ class NodeState(Struct, frozen=True):
         digest: A hash that is equal on two nodes exactly if their states are.
         group: The replica group. Only nodes in the same group are compared.
         is_missing: Whether the node is outside its group, although it is not an unused spare.
+        is_changing: Whether the state was still changing when the run stopped waiting for the
+            replicas to agree.
     """
 
     log: list[Any]
@@ -25,3 +27,4 @@ class NodeState(Struct, frozen=True):
     digest: str
     group: str = ""
     is_missing: bool = False
+    is_changing: bool = False

@@ -36,6 +36,7 @@ from weaklink.harness.contracts.nemesis import (
     Reconfigure,
     RunAdminOp,
     ShapeLinks,
+    SlowDisk,
     StartNode,
     TerminateNode,
 )
@@ -246,6 +247,9 @@ class NemesisExecutor:
             cause = operation.delayed_by if operation.delay else KILL_POINT
             lateness = {"delay": delay, "delayed_by": cause}
             completion = replace(completion, value=completion.value | lateness)
+        holds_for = max(map(_get_hold_time, actions, results), default=0)
+        if holds_for and isinstance(completion.value, dict):
+            completion = replace(completion, value=completion.value | {"holds_for": holds_for})
 
         starts = [
             action
@@ -263,6 +267,15 @@ class NemesisExecutor:
         for start in starts:
             self._awaited_starts.remove(start)
         self._on_completion(completion)
+
+
+def _get_hold_time(action: Action, result: ActionResult) -> Nanos:
+    """Return the longest time by which an action delays one message or one sync."""
+    if result.applied and isinstance(action, ShapeLinks):
+        return action.delay + action.jitter
+    if result.applied and isinstance(action, SlowDisk):
+        return action.delay
+    return 0
 
 
 def _get_resource(action: Action) -> str:

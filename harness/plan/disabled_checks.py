@@ -60,7 +60,7 @@ def _find_data_losses(plan: Plan, availability: Mapping[str, object]) -> Iterato
     if not availability.get("skips_recovery"):
         return
     for index, fault in enumerate(plan.nemesis):
-        for option in ("silent_wipe", "last"):
+        for option in ("silent_wipe", "last", "allow_outage"):
             if fault.options.get(option):
                 yield DisabledCheck("availability", f"nemesis.{index}.{option}")
 

@@ -63,6 +63,7 @@ def collect_evidence(
         recovery=str(availability.get("evidence") or ""),
         recovery_ns=availability.get("recovery_ns"),
         longest_outage=str(measured.get("longest_outage") or ""),
+        unserved=availability.get("unserved", {}),
         warnings={
             name: str(outcome.data["warning"])
             for name, outcome in outcomes.items()
@@ -171,9 +172,17 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
         "faults": fault_lines if faults or operations else [],
         "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
         "checks": [f"{name}: {text}" for name, text in evidence.checks.items()],
+        "excused": _describe_unserved(evidence.unserved),
         "recovery": [evidence.recovery] if evidence.recovery else [],
     }
     return _clean_rows(rows) | describe_caveats(evidence)
+
+
+def _describe_unserved(counts: Mapping[str, int]) -> list[str]:
+    if not counts:
+        return []
+    reasons = ", ".join(f"{count:,} {reason}" for reason, count in counts.items())
+    return [f"unserved requests: {reasons}"]
 
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:

@@ -115,7 +115,8 @@ class CampaignEvidence:
             self._count_faults(subject, base, run)
         if base.thresholds.min_ok_ops == 0 or "stats" not in run.results:
             return
-        for operation, counts in run.results["stats"].data.get("by_f", {}).items():
+        stats = run.results["stats"].data
+        for operation, counts in (stats.get("by_f", {}) | stats.get("transactions", {})).items():
             _, totals = self._outcomes.setdefault((subject, operation), (base, Counter()))
             totals.update(counts)
 

@@ -12,6 +12,7 @@ from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
@@ -246,8 +247,8 @@ def _excuse_rejected_settings(
     """Return `outcome`, with an error changed to unknown if random settings caused it.
 
     `settings` are the values that the fuzzer chose for an external program's settings. A program
-    that fails to start or to serve requests with unusual settings does not have a bug. Runs with
-    the base plan's values show whether the program works at all.
+    that fails to start or to serve requests with unusual settings does not have a bug, unless it
+    crashes. Runs with the base plan's values show whether the program works at all.
     """
     if (
         outcome.error is None
@@ -257,6 +258,8 @@ def _excuse_rejected_settings(
         return outcome
     error = outcome.error
     if outcome.ops and error.code != ErrorCode.OPERATION_NEVER_SUCCEEDED:  # Something else failed.
+        return outcome
+    if not may_be_refusal(error.fields.get("exit_status")):
         return outcome
 
     last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]

@@ -92,6 +92,7 @@ class _SavedNodeState(Struct):
     state: Any
     group: str = ""
     is_missing: bool = False
+    is_changing: bool = False
 
 
 class RunDirectory:
@@ -163,6 +164,7 @@ class RunDirectory:
                     "state": node_state.state,
                     "group": node_state.group,
                     "is_missing": node_state.is_missing,
+                    "is_changing": node_state.is_changing,
                 }
                 write_json(node_dir / "state.json", document)
         self.log(f"history saved: {len(history)} lines", history.end_time)
@@ -456,7 +458,7 @@ def load_node_states(run_dir: Path) -> dict[NodeId, NodeState]:
         saved = safe_read_json(path, _SavedNodeState)
         log = load_log(path.with_name("log.jsonl"))
         node_states[path.parent.name] = NodeState(
-            log, saved.state, saved.digest, saved.group, saved.is_missing
+            log, saved.state, saved.digest, saved.group, saved.is_missing, saved.is_changing
         )
     return node_states
 

@@ -39,7 +39,7 @@ from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, WATCH, Op, fail, info, invoke, ok
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     ANY_VERSION,
     PART_NAMES,
@@ -303,9 +303,7 @@ def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> W
         name="config",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.reserve(*writers, lambda ctx: rng.choice(reads)),
-        final_generator=gen.phases(
-            *final_updates, gen.retry(reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
-        ),
+        final_generator=gen.phases(*final_updates, retry_final_reads(reads)),
         checkers={"config": ConfigRecipeChecker()},
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(ConfigUpdateClient, settings),

@@ -28,7 +28,7 @@ from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     CONFLICT_CODES,
     RETRY_DELAY,
@@ -188,9 +188,7 @@ def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Rand
         name="counter",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.to_generator(next_op),
-        final_generator=gen.retry(
-            [invoke("read", key=key) for key in keys], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
-        ),
+        final_generator=retry_final_reads([invoke("read", key=key) for key in keys]),
         checkers={"counter": CounterRecipeChecker()},
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(
@@ -221,9 +219,7 @@ def counter_herd(options: CounterHerdOptions, *, nodes: Sequence[NodeId], rng: R
         name="counter-herd",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.then(invoke("prepare", key=1), gen.each_thread(ops)),
-        final_generator=gen.retry(
-            [invoke("read", key=1)], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
-        ),
+        final_generator=retry_final_reads([invoke("read", key=1)]),
         checkers={"counter": CounterRecipeChecker(), "retries": CounterRetryChecker()},
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(CounterRecipeClient, settings),

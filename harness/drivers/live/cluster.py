@@ -17,8 +17,14 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
+from weaklink.harness.base.fatal_signals import (
+    PROGRAM_ERROR_SIGNALS,
+    describe_exit_status,
+    find_fatal_signal,
+    may_be_refusal,
+)
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import (
@@ -34,10 +40,10 @@ from weaklink.harness.contracts.nemesis import (
     FillDisk,
     ShapeLinks,
 )
-from weaklink.harness.contracts.state_machine import find_diverged_nodes
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live import clock_disk_faults
 from weaklink.harness.drivers.live.backend_selection import select_hosts
+from weaklink.harness.drivers.live.catch_up import CatchUpTracker
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import RunReaper
@@ -51,7 +57,7 @@ from weaklink.harness.injection.actions import MembershipTracker, NodeFaults, Ro
 from weaklink.harness.injection.triggers import PROGRAM_VERBS, TriggerSet
 
 RESPONSE_TIMEOUT_S = 10.0  # For a running node to report its state or its clock.
-DUMP_RETRIES = 3
+MIN_REPORTED_LAG_S = 1.0  # Background work can make replicas differ for a moment.
 DUMP_RETRY_DELAY_S = 0.3
 EXIT_POLLS = 100  # How often to check, every 10 ms, whether a full disk has made a node exit.
 
@@ -69,6 +75,9 @@ class LiveCluster(ABC):
         failed: Completes with an error when a host or the fabric is lost.
     """
 
+    # How long final states that differ must stay unchanged. Their logs show whether they only lag.
+    _quiet_period_s = 1.0
+
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
         self._config = config
         self._options = options
@@ -82,6 +91,7 @@ class LiveCluster(ABC):
         self.link_fault_tags: set[str] = set()
         self.node_failures: list[ErrorInfo] = []
         self.infrastructure_errors: list[ErrorInfo] = []
+        self._node_notes: dict[tuple[NodeId, NoteCode], RunNote] = {}
         self.secret = secrets.token_bytes(32)
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         names = tuple(all_node_ids(config.system))
@@ -179,27 +189,30 @@ class LiveCluster(ABC):
     async def collect_final_states(self) -> dict[NodeId, NodeState]:
         """Return the state of each running node at the end of the run.
 
-        Paused nodes are resumed first. The nodes are queried one at a time, and background work may
-        change their state in between. Replicas whose states differ are therefore queried again.
+        Paused nodes are resumed first. Replicas whose states differ are queried again for as long
+        as one of them may be catching up.
         """
-
-        async def collect(nodes: Iterable[NodeId]) -> dict[NodeId, NodeState]:
-            states = {}
-            for member in [self._nodes[node] for node in nodes]:
-                if member.paused:
-                    await self.resume(member.name)
-                if member.process is not None:
-                    await member.update_peak_memory()
-                    if (state := await self.fetch_final_state(member.name)) is not None:
-                        states[member.name] = state
-            return states
-
-        states = await collect(self._nodes)
-        for _ in range(DUMP_RETRIES):
-            if not (divergent := find_diverged_nodes(states)):
-                break
+        reported = await self._fetch_final_states(self._nodes)
+        states = {node: state for node, state in reported.items() if state is not None}
+        tracker = CatchUpTracker(states, time.monotonic(), self._quiet_period_s)
+        while nodes := tracker.list_awaited_nodes():
             await asyncio.sleep(DUMP_RETRY_DELAY_S)
-            states |= await collect(divergent)
+            tracker.record(await self._fetch_final_states(nodes), time.monotonic())
+        for node, lag_s in tracker.measure_catch_ups().items():
+            if lag_s >= MIN_REPORTED_LAG_S:
+                message = f"{node} was behind at the end, and caught up after {lag_s:.1f} s"
+                self._add_note(node, NoteCode.REPLICA_CAUGHT_UP, message)
+        return tracker.get_final_states()
+
+    async def _fetch_final_states(self, nodes: Iterable[NodeId]) -> dict[NodeId, NodeState | None]:
+        states: dict[NodeId, NodeState | None] = dict.fromkeys(nodes)
+        for node in states:
+            member = self._nodes[node]
+            if member.paused:
+                await self.resume(node)
+            if member.process is not None:
+                await member.update_peak_memory()
+                states[node] = await self.fetch_final_state(node)
         return states
 
     async def fetch_final_state(self, node: NodeId) -> NodeState | None:
@@ -227,7 +240,11 @@ class LiveCluster(ABC):
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return remarks that help the user to interpret the run."""
-        return ()
+        return list(self._node_notes.values())
+
+    def _add_note(self, node: NodeId, code: NoteCode, message: str) -> None:
+        """Add a note about a node, unless it already has one with this code."""
+        self._node_notes.setdefault((node, code), RunNote(code, message))
 
     def find_gaps(self) -> Sequence[Gap]:
         """Return what the cluster should have observed, but could not."""
@@ -246,8 +263,15 @@ class LiveCluster(ABC):
         return await self.kill(node)
 
     async def kill(self, node: NodeId) -> ActionResult:
-        """Send SIGKILL to all processes of a node."""
-        evidence = await self._supervisor.kill(self._nodes[node])
+        """Send SIGKILL to all processes of a node, and record a crash that came just before."""
+        member = self._nodes[node]
+        evidence = await self._supervisor.kill(member)
+        status = -evidence["signal"] if "signal" in evidence else evidence["exit"]
+        if find_fatal_signal(status) in PROGRAM_ERROR_SIGNALS - {member.stop_signal}:
+            if not (may_be_refusal(status) and self._has_unusable_disk(node)):
+                event = f"crashed while it was being stopped ({describe_exit_status(status)})"
+                error = await member.make_error(ErrorCode.NODE_CRASHED, event, exit_status=status)
+                self._add_node_failure(error.info)
         await self._disconnect(node)
         return ActionResult(True, "", evidence)
 
@@ -329,6 +353,9 @@ class LiveCluster(ABC):
         is_full = self._nodes[node].out_of_space and (node, DISK_FULL) in self.node_faults.active
         return is_full or (node, DISK_CORRUPTED) in self.node_faults.active
 
+    def _has_unusable_disk(self, node: NodeId) -> bool:
+        return not self.node_faults.active.isdisjoint({(node, DISK_FULL), (node, DISK_CORRUPTED)})
+
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Record that a node crashed or did not start.
 
@@ -354,6 +381,9 @@ class LiveCluster(ABC):
         """Disconnect a node that exited unexpectedly, and record `error` unless it is None."""
         if error is not None:
             await self.record_node_failure(member.name, error)
+        elif member.out_of_space:
+            message = f"node {member.name} exited, which is allowed while its disk is full"
+            self._add_note(member.name, NoteCode.FULL_NODE_EXITED, message)
         await self._disconnect(member.name)
 
 

@@ -140,6 +140,7 @@ class _LiveRun:
             metrics = {"ready_s": round(startup_s, 3), **await cluster.collect_metrics()}
             if missed_time > STALL_THRESHOLD:
                 metrics["stalled_s"] = round(missed_time / SECOND, 1)
+            await cluster.wait_for_exit_reports()
             await cluster.sync_remote_logs()
             self._report_status()
             errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)

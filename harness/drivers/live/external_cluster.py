@@ -29,6 +29,11 @@ from weaklink.harness.base.captured_secrets import register_captured_secret, sub
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
+from weaklink.harness.base.fatal_signals import (
+    PROGRAM_ERROR_SIGNALS,
+    find_fatal_signal,
+    may_be_refusal,
+)
 from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.client.services import MultiServiceSystem
@@ -48,13 +53,16 @@ from weaklink.harness.contracts.nemesis import (
     ClockAction,
     CorruptFile,
     CorruptRecord,
+    DirectedLink,
     DiskAction,
     DisruptRequests,
+    DropLinks,
     ExternalSystemAction,
     KillNode,
     KillSender,
     MarkStepFault,
     Reconfigure,
+    ShapeLinks,
     StartCommand,
     StartNode,
     TerminateNode,
@@ -132,6 +140,7 @@ class ExternalCluster(LiveCluster):
 
     _disks_class = ExternalDisks
     _startup_class = StartupSequence
+    _quiet_period_s = 10.0  # A program's dump has no log, and its backlog may move in bursts.
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
         super().__init__(config, directory, options)
@@ -161,7 +170,7 @@ class ExternalCluster(LiveCluster):
         self._probe = ReadinessProbe(
             system, self.network, lambda member: bool(self.origin) and self._is_held_back(member)
         )
-        self._restarter = AutoRestarter(self._supervisor, self.start)
+        self._restarter = AutoRestarter(self._supervisor, self._restart_after_exit)
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
         self.run_directory = directory
         self._trust_directory = directory.absolute() / TRUST_DIRECTORY
@@ -178,7 +187,9 @@ class ExternalCluster(LiveCluster):
         self._step_skip_reasons: dict[str, str] = {}  # By trigger.
         self._bypass_monitor: BypassMonitor | None = None
         self._monitored_starts: list[ClusterMember] = []
-        self._damaged_exits: dict[NodeId, RunNote] = {}  # The first of each node.
+        self._starting_nodes: set[NodeId] = set()  # Restarted, and not yet accepting connections.
+        self._faulty_links: dict[str, Sequence[DirectedLink]] = {}  # By the tag of the fault.
+        self._has_started_command = False  # That of an `exec` fault, which may signal a node.
         self._authority: RunAuthority | None = None
         self._certificate_pem = b""
         self._captured_secrets: dict[str, None] = {}  # An ordered set.
@@ -460,11 +471,14 @@ class ExternalCluster(LiveCluster):
         """
         member = self._nodes[node]
         self._crash_loops.record_start(node, time.monotonic())
+        self._starting_nodes.add(node)
         try:
             await self._supervisor.spawn(member, self._launcher)
             is_starting = self._is_held_back(member) or not await self._wait_until_up(member)
             if is_starting:
                 self._supervisor.run_in_background(self._monitor_start(member, member.incarnation))
+            else:
+                self._starting_nodes.discard(node)
         except InfrastructureError:
             await self._abandon_start(member)
             raise
@@ -474,6 +488,21 @@ class ExternalCluster(LiveCluster):
             )
         version = await self._launcher.operator.fetch_version(member, "is")
         return ActionResult(True, "", version, is_starting=is_starting)
+
+    async def _restart_after_exit(self, node: NodeId) -> None:
+        """Restart a node that has exited, and record a failure if it then stays down."""
+        try:
+            await self.start(node)
+        except InfrastructureError as error:
+            # The supervisor reports another exit, which schedules a new attempt.
+            if error.code == ErrorCode.NODE_START_FAILED:
+                return
+            if self._nodes[node].killed or self.has_disabling_disk_fault(node):
+                return
+            if error.code == ErrorCode.NODE_START_TIMEOUT:
+                self._add_node_failure(error.info)
+            else:
+                self.infrastructure_errors.append(error.info)
 
     async def finish_start(self, action: StartNode) -> None:
         """Continue the wait of a `start` that returned early, unless a step fault is reached."""
@@ -539,6 +568,7 @@ class ExternalCluster(LiveCluster):
         self._monitored_starts.append(member)
         try:
             await self._probe.wait_until_up(member)
+            self._starting_nodes.discard(member.name)
         except InfrastructureError as error:
             if member.incarnation == incarnation and not member.killed:
                 await self._abandon_start(member)
@@ -559,16 +589,44 @@ class ExternalCluster(LiveCluster):
         return member.paused or has_slow_disk or self._lacks_peers(member)
 
     def _lacks_peers(self, member: ClusterMember) -> bool:
-        """Return whether a node may be unable to reach its peers."""
-        if self.link_fault_tags:
-            return True
+        """Return whether any peer may be unreachable. A starting node may need any of them."""
+        return bool(self.link_fault_tags or self._list_absent_peers(member))
+
+    def _list_absent_peers(self, member: ClusterMember) -> set[NodeId]:
+        """Return the other nodes that are down or paused."""
+        absent = set()
         for peer in self._nodes.values():
-            if peer is member:
-                continue
             is_running = peer.is_active() and not peer.killed
-            if not is_running and not self._is_dispensable(peer):
-                return True
-        return False
+            if peer is not member and not is_running and not self._is_dispensable(peer):
+                absent.add(peer.name)
+        return absent
+
+    def _is_cut_off(self, member: ClusterMember) -> bool:
+        """Return whether a node has lost something without which a correct program may exit.
+
+        A running node needs a majority of its own service, and may need any other service that
+        listens on a port. The loss of a minority of its replicas is what they exist to survive.
+        """
+        node = member.name
+        if node in self._starting_nodes or self.link_fault_tags - self._faulty_links.keys():
+            return self._lacks_peers(member)  # The links of a request-level fault are not known.
+        lost = set(filter(self._listens, self._list_absent_peers(member)))
+        for tag in self.link_fault_tags:
+            for link in self._faulty_links[tag]:
+                if node in link:
+                    lost |= set(link) - {node, CLIENTS}
+        services = (*self.system.services.values(), self.system.nodes, self.system.managers)
+        replicas = next(nodes for nodes in services if node in nodes)
+        return not lost.issubset(replicas) or 2 * len(lost) >= len(replicas)
+
+    def _is_crash(self, node: NodeId, exit_status: int | None) -> bool:
+        """Return whether a node died of a fatal signal that no fault has sent or caused."""
+        fatal_signal = find_fatal_signal(exit_status)
+        if fatal_signal is None:
+            return False
+        if fatal_signal not in PROGRAM_ERROR_SIGNALS:
+            return not (self._has_started_command or node in self._killed_senders.values())
+        return not (node in self._list_damaged_nodes() and may_be_refusal(exit_status))
 
     def _list_damaged_nodes(self) -> set[NodeId]:
         return {node for node, fault in self.node_faults.active if fault == DISK_CORRUPTED}
@@ -588,11 +646,22 @@ class ExternalCluster(LiveCluster):
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Handle a node that crashed or did not start, as described by `error`.
 
-        If the plan sets `restart_on_exit`, an exited node is restarted. Otherwise the failure is
-        recorded against the node, unless a fault has damaged its files.
+        If the plan sets `restart_on_exit`, an exited node is restarted. A fatal signal is recorded
+        against the node even then.
+        """
+        exit_status = error.info.fields.get("exit_status")
+        if not self._is_crash(node, exit_status):
+            await self._record_exit(node, error)
+        elif error.code == ErrorCode.NODE_CRASHED:  # A failed start reports the same exit again.
+            self._add_node_failure(error.info)
+            if self._decide_restart(node, exit_status):
+                self._restarter.schedule(self._nodes[node])
 
-        Two cases count as infrastructure errors instead: another program took the node's port, or
-        other nodes were down or partitioned.
+    async def _record_exit(self, node: NodeId, error: InfrastructureError) -> None:
+        """Restart a node that exited or did not start, or else record its failure.
+
+        A node with damaged files may exit. Two cases count as infrastructure errors, which make the
+        run unknown: another program took the node's port, or the node was cut off.
         """
         member = self._nodes[node]
         if member.process is None:
@@ -628,7 +697,7 @@ class ExternalCluster(LiveCluster):
                 self._crash_loops.record_clean_exit(node)
             else:
                 self._check_crash_loop(node, error)
-        elif error.code == ErrorCode.PORT_IN_USE or not self._lacks_peers(member):
+        elif error.code == ErrorCode.PORT_IN_USE or not self._is_cut_off(member):
             await super().record_node_failure(node, error)
         else:
             context = "other nodes were down or partitioned at the time"
@@ -637,8 +706,7 @@ class ExternalCluster(LiveCluster):
     def _note_damaged_exit(self, node: NodeId, error: ErrorInfo) -> None:
         message = f"{error.message}, which is allowed after `corrupt-file`"
         detail = error.fields.get("fatal_error") or f"see {node}/node.log"
-        note = RunNote(NoteCode.DAMAGED_NODE_EXITED, f"{message}: {detail}")
-        self._damaged_exits.setdefault(node, note)
+        self._add_note(node, NoteCode.DAMAGED_NODE_EXITED, f"{message}: {detail}")
 
     def _decide_restart(self, node: NodeId, exit_status: int | None) -> bool | None:
         """Return whether to restart a node that exited.
@@ -700,6 +768,8 @@ class ExternalCluster(LiveCluster):
         that has no ports excuses nothing, because no other node connects to that node.
         """
         super().record_action(action)
+        if isinstance(action, DropLinks | ShapeLinks):
+            self._faulty_links[action.tag] = action.links
         if not isinstance(action, KillNode | TerminateNode | StartNode) or self._listens(
             action.node
         ):
@@ -938,6 +1008,7 @@ class ExternalCluster(LiveCluster):
         if isinstance(action, StartCommand):
             urls = self.system.url_placeholders(self.network.get_advertised_addresses(CLIENTS))
             on_exit = partial(self.roles.report_trigger, CLIENTS, command_ended_state(action.tag))
+            self._has_started_command = True
             operator.start_command(action, self.hosts.controller_host, urls, on_exit)
             return ActionResult(True)
         if isinstance(action, AwaitCommand):
@@ -1004,20 +1075,19 @@ class ExternalCluster(LiveCluster):
         These are adapter methods that always failed, missing network isolation, automatic restarts,
         and outside services that the nodes could not reach.
         """
-        failures = [*self._adapter_failures.notes(), *self._damaged_exits.values()]
+        failures = [*self._adapter_failures.notes(), *await super().collect_notes()]
         failures += self._working_directories.notes
+        failures += self._restarter.notes()
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
             message = (
                 f"nodes run without network namespaces: {self.hosts.fallback_reason}. "
                 f"{RELAY_WARNING}"
             )
             return (*failures, RunNote(NoteCode.NO_NETWORK_ISOLATION, message))
-        restarts = self._restarter.notes()
         hints = await self.network.unreachable_service_hints(
             *distinct_hosts(self.hosts), self.hosts.controller_host
         )
         return (
             *failures,
-            *restarts,
             *(RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints),
         )

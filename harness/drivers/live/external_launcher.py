@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
 from weaklink.harness.contracts.driver import DriverConfig
@@ -131,9 +132,11 @@ class ExternalLauncher:
     async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:
         """Return whether a fault has filled the node's disk and a write was rejected.
 
-        `exit_code` is ignored, because its meaning is unknown for an arbitrary program.
+        A full disk explains any `exit_code` except a crash, such as a segmentation fault.
         """
         if (member.name, DISK_FULL) not in self._active_faults.active:
+            return False
+        if not may_be_refusal(exit_code):
             return False
         return await self._disks.has_rejected_write(member) or member.write_rejected
 

@@ -171,6 +171,9 @@ class ReadinessProbe:
         self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
         error = await member.make_error(code, event)
+        if member.crash_error is not None:
+            crash = await asyncio.shield(member.crash_error)
+            error = error.with_context(exit_status=crash.info.fields["exit_status"])
         hints = await self._network.unreachable_service_hints(member.host)
         return error.with_context(hint="\n".join(hints))
 

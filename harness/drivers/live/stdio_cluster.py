@@ -129,9 +129,10 @@ class StdioCluster(LiveCluster):
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return a note if link faults had no effect because the nodes never used the links."""
+        notes = list(await super().collect_notes())
         if self._memory_fabric.faulted_links_unused:
-            return (RunNote(NoteCode.LINKS_UNUSED, LINKS_UNUSED_NOTE),)
-        return ()
+            notes.append(RunNote(NoteCode.LINKS_UNUSED, LINKS_UNUSED_NOTE))
+        return notes
 
     # Messages
 

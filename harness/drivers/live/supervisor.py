@@ -14,6 +14,7 @@ from typing import Any, Protocol
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.fatal_signals import describe_exit_status
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ProcessHandle
@@ -171,7 +172,7 @@ class NodeSupervisor:
 
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
-        status = f"signal {-code}" if code < 0 else f"exit code {code}"
+        status = describe_exit_status(code)
         error = await member.make_error(
             ErrorCode.NODE_CRASHED, f"exited unexpectedly ({status})", exit_status=code
         )
@@ -222,6 +223,4 @@ class AutoRestarter:
         """
         await asyncio.sleep(RESTART_DELAY_S)
         if member.incarnation == incarnation and not (member.killed or member.process):
-            # If the node exits again, the supervisor reports that, which schedules a new attempt.
-            with contextlib.suppress(InfrastructureError):
-                await self._start(member.name)
+            await self._start(member.name)

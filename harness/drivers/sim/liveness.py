@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.client.served import is_served, was_sent
+from weaklink.harness.client.served import classify_operation, is_served, was_sent
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.fault_tolerance import ClusterHealth, LivenessRule
 from weaklink.harness.contracts.findings import Finding, FindingCode
@@ -132,7 +132,7 @@ class LivenessMonitor:
         if not self._watches_operations or not was_sent(op):
             return
         if is_served(op):
-            self._stalls.pop(op.f, None)
+            self._stalls.pop(classify_operation(op), None)
             return
         if invoked_at < self._stable_since:
             return
@@ -140,7 +140,7 @@ class LivenessMonitor:
         if not core:
             self._stalls.clear()
         elif node in core:
-            self._extend_stall(op.f, invoked_at, core)
+            self._extend_stall(classify_operation(op), invoked_at, core)
 
     def _read_health(self) -> ClusterHealth | None:
         return None if self._delay > self._rule.max_delay else self._inspector.read_health()

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.corruption import CorruptionChecker
 from weaklink.checker.run.evidence import DeclaredOperation, EvidenceChecker
 from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.checker.run.properties import PropertyChecker
-from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
 from weaklink.harness.contracts.checker import Checker, Verdict
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from weaklink.checker import REGISTRY
+from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
-from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.plugins import import_object

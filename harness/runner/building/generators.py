@@ -5,8 +5,9 @@ from __future__ import annotations
 from itertools import chain, count
 from typing import Any
 
+from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
-from weaklink.checker.run.recovery import ClientPlacement, RecoveryWatcher, SampleDepth
+from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
@@ -72,9 +73,11 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
         nemesis = gen.concat(main_phase(full_length), faults.final_generator)
+        # A fault during the first election would make it look like an outage that the fault caused.
+        needs_started_system = runs_processes or plan.max_outage is not None
         # Listed operations have fixed times, so the faults between them must keep theirs.
         # A step may be reached before the first response.
-        awaits_startup = runs_processes and plan.ops is None and not plan.tracks_steps
+        awaits_startup = needs_started_system and plan.ops is None and not plan.tracks_steps
         # Simulated runs must stay short, and their final reads examine the nodes and keys.
         is_brief = not runs_processes and final_reads is not None
         depth = SampleDepth.OPERATIONS if is_brief else _choose_sample_depth(plan)

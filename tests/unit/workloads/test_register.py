@@ -174,7 +174,8 @@ def test_final_reads_have_a_retry_limit():
         3,
         respond=FakeRegisterStore(timeout_probability=1),
     )
-    assert Counter(op.node for op in get_invocations(history)) == dict.fromkeys(NODES, 20)
+    # After 20 attempts in 5 s, a node that does not answer is asked once a second.
+    assert Counter(op.node for op in get_invocations(history)) == dict.fromkeys(NODES, 40)
 
 
 def test_same_seed_same_operations():

@@ -9,8 +9,8 @@ import pytest
 
 from tests.support.builders.histories import build_history, fault_op, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
-from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 
 NODES = ("n1", "n2", "n3")
@@ -149,17 +149,85 @@ def test_pause_of_a_node_that_was_then_killed_does_not_disable_the_check() -> No
     assert [finding.code for finding in result.findings] == ["service-stopped"]
 
 
-def test_removed_member_need_not_respond() -> None:
-    removal = fault_op(
-        500, "shrink", fault="membership", state="installed", evidence={"removed": 1}
+@pytest.mark.parametrize(
+    ("removed", "added", "verdict"),
+    [("n2", 0, "valid"), ("n3", 0, "invalid"), ("n2", 1, "invalid")],
+)
+def test_only_a_removed_member_need_not_respond(removed: str, added: int, verdict: str) -> None:
+    common = {"fault": "membership", "targets": [removed]}
+    removal = fault_op(500, "shrink", state="installed", evidence={"removed": 1}, **common)
+    healed = fault_op(600, "grow", state="healed", evidence={"added": added}, **common)
+    result = check_availability(
+        lambda at, node, f: (node == "n2" and at > KILL_MS) or None, removal, healed
     )
-    healed = fault_op(600, "grow", fault="membership", state="healed")
-    assert (
-        availability_cause(
-            lambda at, node, f: (node == "n2" and at > KILL_MS) or None, removal, healed
-        )
-        is None
-    )
+    assert result.verdict == verdict and not result.gaps
+
+
+@pytest.mark.parametrize("refusal", ["not-leader", "status-503"])
+@pytest.mark.parametrize(
+    ("error", "verdict"), [("", "valid"), ("timeout", "invalid"), ("status-500", "invalid")]
+)
+def test_former_leader_must_answer_like_a_follower(refusal: str, error: str, verdict: str) -> None:
+    def respond(at: int, node: str, f: str) -> Any:
+        if node == ("n2" if at < KILL_MS else "n3"):
+            return None
+        return error if error and node == "n2" else refusal
+
+    result = check_availability(respond)
+    assert result.verdict == verdict and not result.gaps
+
+
+@pytest.mark.parametrize("error", ["not-leader", "status-503"])
+def test_nodes_that_served_together_may_not_start_to_refuse(error: str) -> None:
+    result = check_availability(lambda at, node, f: error if node != "n1" and at > 3500 else None)
+    assert result.has_code("node-stopped-serving")
+
+
+@pytest.mark.parametrize("error", ["timeout", "status-500"])
+def test_node_that_never_served_is_a_gap(error: str) -> None:
+    result = check_availability(lambda at, node, f: error if node == "n3" else None)
+    assert [gap.code for gap in result.gaps] == ["node-not-serving"]
+    assert result.verdict == Verdict.VALID and "recovery_ns" not in result.data
+
+
+def test_node_that_never_served_does_not_hide_one_that_stopped() -> None:
+    def respond(at: int, node: str, f: str) -> Any:
+        return "timeout" if node == "n3" or (node == "n2" and at > KILL_MS) else None
+
+    assert check_availability(respond).has_code("node-stopped-serving")
+
+
+def test_clients_that_fail_over_do_not_hide_a_node_from_pinned_clients() -> None:
+    rows = []
+    for at in range(50, END_MS, 500):
+        fields = {"error": "timeout"} if at > KILL_MS else {"node": "n2"}
+        completion = (at + 9, 4, "fail" if at > KILL_MS else "ok", "read", 1, fields)
+        rows.append([(at, 4, "invoke", "read", None, {"node": "n2"}), completion])
+    result = check_availability(lambda at, node, f: None, *rows, step=50, leader="n1")
+    assert result.has_code("node-stopped-serving")
+
+
+def test_each_unserved_request_is_counted_with_its_excuse() -> None:
+    failing = {0, 1000, 4100, 4200, 12_000}
+    result = check_availability(lambda at, node, f: "unavailable" if at in failing else None)
+    assert result.data["unserved"] == {
+        "during start-up": 3,
+        "during faults": 10,
+        "during recovery": 6,
+        "transient without a fault": 6,
+    }
+
+
+@pytest.mark.parametrize(("commit_every", "verdict"), [(1000, "valid"), (END_MS, "invalid")])
+def test_most_transactions_may_abort_but_not_all(commit_every: int, verdict: str) -> None:
+    rows = []
+    for at in range(0, END_MS, 100):
+        writes = [["append", 1, at]]
+        commits = at < KILL_MS or (at - KILL_MS) % commit_every == 0
+        outcome = ("ok", "txn", writes) if commits else ("fail", "txn", writes, {"error": "busy"})
+        rows.append([(at, 3, "invoke", "txn", writes), (at + 9, 3, *outcome)])
+        rows.append(ok_op(at, at + 9, 6, "txn", [["r", 1, None]]))
+    assert check_availability(lambda at, node, f: None, *rows).verdict == verdict
 
 
 @pytest.mark.parametrize("may_end_early", [False, True])

@@ -11,8 +11,8 @@ import pytest
 from tests.support.builders.histories import build_history, fault_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
-from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult
 
@@ -35,7 +35,7 @@ CORRECT: dict[str, Behavior] = {
     "brief outage": lambda r: r.seconds_since_restart < 3.5,
     "brief trickle": lambda r: r.seconds_since_restart < 3.5 and r.chance < 0.9,
     "degraded": lambda r: r.chance < 0.2,
-    "stall at the end": lambda r: r.seconds_since_restart > 28.5,
+    "stall near the end": lambda r: 28 < r.seconds_since_restart < 29.5,
 }
 BROKEN: dict[str, tuple[Behavior, str]] = {
     "down": (lambda r: True, "service-stopped"),
@@ -144,8 +144,22 @@ def test_late_recovery_is_a_violation_only_with_an_explicit_limit(name: str, see
 
 
 def test_recovery_that_only_the_final_reads_show_is_late() -> None:
-    result = check_run(lambda r: r.seconds_since_restart < 33, final_reads_s=35)
+    result = check_run(lambda r: r.seconds_since_restart < 33, final_reads_s=35, fs=("read",))
     assert summarize(result) == ("valid",) and result.data["warning"]
+
+
+def test_final_reads_do_not_show_that_writes_recovered_after_a_total_outage() -> None:
+    result = check_run(lambda r: r.seconds_since_restart < 33, final_reads_s=35)
+    assert [gap.code for gap in result.gaps] == ["recovery-not-checked"]
+
+
+def test_outage_that_lasts_to_the_end_is_never_a_recovery(seeds: Seeds) -> None:
+    for seed in seeds(2):
+        brief = check_run(lambda r: r.seconds_since_restart > 28.5, seed)
+        assert summarize(brief) == ("unknown", "recovery-not-observed")
+        momentary = check_run(lambda r: r.seconds_since_restart > 29.95, seed)
+        assert momentary.verdict != "invalid"
+        assert "recovered" not in momentary.data.get("evidence", "")
 
 
 def test_final_reads_do_not_show_that_a_write_only_workload_recovered() -> None:

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.operation_assertions import OperationAssertionChecker
-from weaklink.checker.run.recovery import ClientPlacement, RecoveryWatcher, SampleDepth
+from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History

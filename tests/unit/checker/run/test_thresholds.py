@@ -11,6 +11,7 @@ from tests.support.builders.histories import build_history, fault_op, ok_op
 from tests.unit.checker.run.test_faults_applied import partition_events
 from weaklink import CasRegisterModel, LinearizabilityChecker, ThresholdChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Thresholds
@@ -124,3 +125,17 @@ def test_invalid_stays_invalid_on_little_evidence() -> None:
 def test_system_that_fails_every_operation_is_never_valid() -> None:
     history = build_history(*(failed_op(i, i + 0.5, 0, "read", "refused") for i in range(500)))
     assert check_thresholds(history).verdict == Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize("failing", ["", "r", "append"])
+def test_transactions_must_both_write_and_read(failing: str) -> None:
+    rows = []
+    for at in range(0, 100, 2):
+        micro_op = ["append", at, 1] if at % 4 else ["r", 1, []]
+        outcome = "fail" if micro_op[0] == failing else "ok"
+        rows.append([(at, 0, "invoke", "txn", [micro_op]), (at + 1, 0, outcome, "txn", [micro_op])])
+    checker = ThresholdChecker(TransactionChecker("serializable"), Thresholds(), ["txn"], [])
+    result = run_checker(checker, build_history(*rows))
+    assert result.verdict == (Verdict.UNKNOWN if failing else Verdict.VALID)
+    assert ("statement" in result.data) == (not failing)
+    assert not any("--time-limit" in finding.remedy for finding in result.findings)

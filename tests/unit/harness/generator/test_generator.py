@@ -9,7 +9,8 @@ from random import Random
 import pytest
 
 from tests.support.fakes.generator_runner import get_invocations, respond_randomly, run_generator
-from weaklink.checker.run.recovery import ClientPlacement, RecoveryWatcher, SampleDepth
+from weaklink.checker.run.attempts import ClientPlacement
+from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, fail, info, invoke, ok
@@ -248,6 +249,13 @@ def test_retry_repeats_each_op_until_ok_or_the_attempt_limit():
     assert attempts == {0: 1, 1: 2, 2: 3, 3: 3}
     retry_times = [op.time for op in get_invocations(history) if op.value == 3]
     assert all(b - a >= 50 * MS for a, b in pairwise(retry_times))
+
+
+@pytest.mark.parametrize(("error", "attempts"), [("unavailable", 7), ("not-leader", 3)])
+def test_retry_waits_only_for_a_node_that_does_not_answer(error, attempts):
+    reads = gen.retry([invoke("read")], 3, 50 * MS, answer_timeout=4000 * MS)
+    history = run_generator(gen.clients(reads), respond=lambda op, rng: fail(op, error))
+    assert len(get_invocations(history)) == attempts
 
 
 # Time

@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders.histories import build_history, ok_op
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.stats import StatsChecker
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -107,3 +110,17 @@ def test_faults_of_the_base_plan_must_be_applied_in_some_run(named: str, is_gap:
     evidence = CampaignEvidence()
     evidence.add(base, make_run_with_data("faults-applied", data))
     assert [gap.code for gap in evidence.find_gaps()] == (["faults-not-tested"] if is_gap else [])
+
+
+def test_read_only_transactions_do_not_show_that_writes_were_tested() -> None:
+    append = [["append", 1, 1]]
+    rows = [
+        [(at, 0, "invoke", "txn", append), (at + 1, 0, "fail", "txn", append)]
+        for at in range(2, 42, 2)
+    ]
+    read = ok_op(0, 1, 0, "txn", [["r", 1, []]])
+    stats = StatsChecker().check(build_history(read, *rows), UnlimitedBudget())
+    evidence = CampaignEvidence()
+    base = load_plan({"system": "raft", "workload": "append"})
+    evidence.add(base, make_run_with_data("stats", dict(stats.data)))
+    assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"]
