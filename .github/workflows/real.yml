@@ -31,6 +31,7 @@ jobs:
           - ssh
           - sweep
           - sweep-examples
+          - verdict-matrix
           - verdicts
           - zookeeper-protocol
           - other

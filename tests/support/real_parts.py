@@ -42,6 +42,7 @@ PARTS = {
         "integration/sweep/test_tutorial.py",
         "integration/sweep/test_wordpress.py",
     ),
+    "verdict-matrix": ("integration/verdicts/matrix/",),
     "verdicts": ("integration/verdicts/",),
     "zookeeper-protocol": ("integration/zookeeper_protocol/",),
     "other": ("",),
