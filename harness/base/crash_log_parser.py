@@ -58,6 +58,8 @@ _LONG_TRACE = re.compile(
     re.MULTILINE,
 )
 _KEPT_TRACE_LINES = 3
+# How Go's runtime reports a signal that it dies of, and one that it has turned into a panic.
+_GO_SIGNAL = re.compile(r"^(SIG[A-Z]+): .*\nPC=0x|^\[signal (SIG[A-Z]+): ", re.MULTILINE)
 
 
 def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
@@ -72,6 +74,22 @@ def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
 
     text = "".join(f"{line}\n" for line in lines)
     return _LONG_TRACE.sub(shorten, text).splitlines()
+
+
+def find_go_signal(log: str) -> str:
+    r"""Return the name of the signal that Go's runtime reports as fatal in a log, or "".
+
+    >>> find_go_signal("SIGABRT: abort\nPC=0x4723a1 m=0 sigcode=0\n")
+    'SIGABRT'
+    >>> find_go_signal("[signal SIGSEGV: segmentation violation code=0x1 addr=0x0 pc=0x47e1d6]")
+    'SIGSEGV'
+    >>> find_go_signal("SIGHUP: reloading\npanic: no space left on device\n")
+    ''
+    """
+    match = _GO_SIGNAL.search(log)
+    if match is None:
+        return ""
+    return match[1] or match[2]
 
 
 def find_fatal_error(log: str) -> str:

@@ -19,11 +19,13 @@ from weaklink.harness.store.signature import normalize_message
 # Fixed by POSIX, so they also hold on remote hosts.
 _SIGINT = 2
 _SIGABRT = 6
+_CUT_OFF_REMEDY = "Check in the node's log whether it exited on purpose. If not, this is a bug."
 
 
 def error_to_finding(error: ErrorInfo) -> Finding:
     """Convert an error to a finding with the same code, whose details are the error's fields."""
-    return Finding(error.code, str(error), _select_identity(error), dict(error.fields))
+    finding = Finding(error.code, str(error), _select_identity(error), dict(error.fields))
+    return replace(finding, remedy=_CUT_OFF_REMEDY) if error.fields.get("peers_down") else finding
 
 
 def violation_to_finding(violation: ErrorInfo) -> Finding:
@@ -72,9 +74,10 @@ def find_crash_cause(fields: Mapping[str, Any]) -> str:
         fields: The `ErrorFields` of an error, or the details of the finding that was made from it.
     """
     signal_number = -(fields.get("exit_status") or 0)
-    if signal_number > 0 and signal_number not in (_SIGABRT, _SIGINT):
-        return ""  # No runtime ends with this signal after a report, so the report was handled.
     fatal: str | None = fields.get("fatal_error")
+    is_go_panic = fatal is not None and fatal.startswith("panic: runtime error")
+    if signal_number > 0 and signal_number not in (_SIGABRT, _SIGINT) and not is_go_panic:
+        return ""  # No other runtime ends with this signal after a report, so it was handled.
     if fatal is None:
         return find_fatal_error(fields.get("log_tail", "").replace("\n  ", "\n"))
     return fatal

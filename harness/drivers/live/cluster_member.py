@@ -14,6 +14,8 @@ from weaklink.harness.drivers.live.hosts.host import ControlPipe, Host, ProcessH
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId
 
+_GO_CRASH_EXIT_CODE = 2
+
 
 class ClusterMember:
     """A node, its host, and the state of its process. Paths refer to the node's host."""
@@ -122,6 +124,22 @@ class ClusterMember:
             return False
         self._response.set_exception(error)
         return True
+
+    async def resolve_exit_status(self, code: int) -> int:
+        """Return an exit code, or the negated number of the signal that it stands for.
+
+        Go's runtime catches a fatal signal, reports it in the log, and exits with code 2.
+        """
+        if code != _GO_CRASH_EXIT_CODE:
+            return code
+        try:
+            name = await self.host.call(
+                host_files.find_logged_signal, self.log_path, self._log_start
+            )
+        except InfrastructureError:  # A lost host ends the run.
+            return code
+        number = signal.Signals.__members__.get(name)
+        return code if number is None else -number
 
     async def make_error(
         self, code: ErrorCode, event: str, **fields: Unpack[ErrorFields]

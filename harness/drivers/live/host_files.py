@@ -14,6 +14,7 @@ from pathlib import Path
 from weaklink.harness.base.crash_log_parser import (
     SEARCHED_BYTES,
     find_fatal_error,
+    find_go_signal,
     shorten_stack_traces,
 )
 from weaklink.harness.base.errors import truncate_middle
@@ -40,15 +41,25 @@ def inspect_log(path: str, start: int = 0) -> tuple[str, str, int]:
     Returns:
         The log's last lines, the fatal error ("" if there is none), and the log's size in bytes.
     """
+    text, size = _read_log_end(path, start)
+    return read_tail(path), find_fatal_error(text), size
+
+
+def find_logged_signal(path: str, start: int) -> str:
+    """Return the name of the fatal signal that a log reports after byte `start`, or ""."""
+    text, _ = _read_log_end(path, start)
+    return find_go_signal(text)
+
+
+def _read_log_end(path: str, start: int) -> tuple[str, int]:
     try:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(max(start if start <= size else 0, size - SEARCHED_BYTES))
             text = file.read(SEARCHED_BYTES).decode(errors="replace")
     except OSError:
-        text = ""
-        size = 0
-    return read_tail(path), find_fatal_error(text), size
+        return "", 0
+    return text, size
 
 
 def make_directory(directory: str) -> None:

@@ -143,7 +143,7 @@ class NodeSupervisor:
         member.paused = False
         self._roles.clear(member.name)
         assert process is not None
-        return await process.reap()
+        return await member.resolve_exit_status(await process.reap())
 
     def run_in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine until it finishes or the supervisor is closed."""

@@ -38,6 +38,7 @@ while True:
 EXIT = "os._exit(1)"
 ABORT = "os.abort()"
 SEGFAULT = "__import__('ctypes').string_at(0)"
+GO_SEGFAULT = "os.write(2, b'SIGSEGV: segmentation violation\\nPC=0x4723a1 m=0\\n'), os._exit(2)"
 LONG = {"at": "1s", "duration": "4s"}
 BRIEF = {"at": "500ms", "duration": "100ms"}
 
@@ -61,6 +62,8 @@ def run(directory: Path, **plan: Any) -> RunResult:
         ("os._exit(139)", "no", {"fault": "partition", "targets": "n1", **LONG}, "invalid"),
         (EXIT, "always", {"fault": "kill", "targets": "n3", **LONG}, "valid"),
         (SEGFAULT, "always", {"fault": "kill", "targets": "n3", **LONG}, "invalid"),
+        (GO_SEGFAULT, "always", {"fault": "partition", "targets": "n1", **LONG}, "invalid"),
+        ("os._exit(2)", "always", {"fault": "partition", "targets": "n1", **LONG}, "valid"),
         (f"{EXIT}  # hang", "always", {"fault": "kill", "targets": "n3", **BRIEF}, "invalid"),
         (EXIT, "no", {"fault": "restart", "targets": "n1", "at": "500ms"}, "valid"),
         (SEGFAULT, "no", {"fault": "restart", "targets": "n1", "at": "500ms"}, "invalid"),
