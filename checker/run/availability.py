@@ -139,8 +139,9 @@ class AvailabilityChecker:
         )
         limit = self._recovery_time or MIN_RECOVERY_TIME
         analysis = RecoveryAnalysis(history.calls, history, self._placement, limit)
-        needless = analysis.find_needless_retries()
-        calls = [call for call in history.calls if call.invoke.index not in needless]
+        calls = [
+            call for call in history.calls if call.invoke.index not in analysis.served_elsewhere
+        ]
         scope, longest = find_longest_outage(history, faults, calls)
         data: dict[str, Any] = {
             "ok": len(ok_times),

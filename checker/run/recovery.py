@@ -204,6 +204,25 @@ class RecoveryAnalysis:
             for disruption in found
         ]
 
+    @cached_property
+    def served_elsewhere(self) -> set[int]:
+        """The indices of failed requests to a named node, for a key that another node serves.
+
+        The other node must have served its last such request, and before this one failed. Final
+        reads keep asking a node that does not serve, which is no outage of the system.
+        """
+        named = [attempt for attempt in self._after(self._all_attempts) if attempt.invoke.node]
+        indices = set()
+        by_key = group_by(named, lambda attempt: (attempt.kind, str(attempt.invoke.key)))
+        for sent in by_key.values():
+            last_attempts = {attempt.node: attempt for attempt in sent}
+            served_at = [last.invoke.time for last in last_attempts.values() if last.served]
+            since = min(served_at, default=sys.maxsize)
+            for attempt in sent:
+                if not attempt.served and attempt.completion.time >= since:
+                    indices.add(attempt.invoke.index)
+        return indices
+
     def list_final_failures(self) -> list[Attempt]:
         """Return the failures since the last fault that no success of their operation followed."""
         failures = []
@@ -225,17 +244,6 @@ class RecoveryAnalysis:
             for kind, attempts in requests.items()
             if self._after(attempts) and not _count_served(self._after(attempts))
         )
-
-    def find_needless_retries(self) -> set[int]:
-        """Return the indices of the excused requests for something that another node had served.
-
-        Final reads keep asking each node, even one that need not serve. That is no outage.
-        """
-        return {
-            attempt.invoke.index
-            for attempt in self._all_attempts
-            if attempt.excuse and attempt.invoke.index in self._served_elsewhere
-        }
 
     def count_excuses(self) -> dict[str, int]:
         """Count the unserved requests of a run that passes, by why each does not fail the run."""
@@ -479,7 +487,7 @@ class RecoveryAnalysis:
         attempts = [
             attempt
             for attempt in self._omit_misdirected(self._attempts)
-            if attempt.invoke.index not in self._served_elsewhere
+            if attempt.invoke.index not in self.served_elsewhere
         ]
         by_kind = group_by(attempts, lambda attempt: RequestGroup(attempt.kind))
         groups = [(ALL_REQUESTS, attempts), *by_kind.items()]
@@ -496,24 +504,6 @@ class RecoveryAnalysis:
             for group, sent in self._operation_groups
             if group.f in (READ_ONLY_TXN, WRITING_TXN)
         ]
-
-    @cached_property
-    def _served_elsewhere(self) -> set[int]:
-        """The indices of failed requests to a named node, for a key that another node serves.
-
-        The other node must have served its last such request, and before this one failed.
-        """
-        named = [attempt for attempt in self._after(self._all_attempts) if attempt.invoke.node]
-        indices = set()
-        by_key = group_by(named, lambda attempt: (attempt.kind, str(attempt.invoke.key)))
-        for sent in by_key.values():
-            last_attempts = {attempt.node: attempt for attempt in sent}
-            served_at = [last.invoke.time for last in last_attempts.values() if last.served]
-            since = min(served_at, default=sys.maxsize)
-            for attempt in sent:
-                if not attempt.served and attempt.completion.time >= since:
-                    indices.add(attempt.invoke.index)
-        return indices
 
     def _require_half(self, group: RequestGroup, attempts: Sequence[Attempt]) -> OutcomeStandard:
         """Require half of the share that was served before the faults, or any without faults.

@@ -74,6 +74,11 @@ def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
     only_faults = set(reached) == {"min_ok_ops_during_faults"}
     increase = "the faults' `duration`" if only_faults else "--time-limit"
     values = ", ".join(f"{key}: {count}" for key, count in reached.items())
+    if reached == {"reads_per_node": 0}:
+        return (
+            f"If only the leader serves reads, set `thresholds: {{{values}}}` in the plan. "
+            "Otherwise look for the cause in the node's log."
+        )
     return (
         f"Increase {increase}. If so few are expected, set `thresholds: {{{values}}}` in the plan."
     )

@@ -346,8 +346,8 @@ DEFAULT_REMEDIES = {
         "Give the replicas more time to catch up, as with `recovery_time: 30s` in the plan."
     ),
     FindingCode.REPLICA_STATE_MISSING: (
-        "Make sure that the system has a `dump` that works on every node. If a node was still "
-        "starting, give it more time, as with `recovery_time: 30s` in the plan."
+        "Check in the node's log that it was running, and that the system's `dump` works there. If "
+        "it was still starting, give it more time, as with `recovery_time: 30s` in the plan."
     ),
     FindingCode.NODE_REPORT_UNREADABLE: (
         "Have the node append complete lines to a file that Weaklink may read. If a log pattern "
