@@ -53,7 +53,8 @@ if not are_kernels_compiled():
     os.environ["WEAKLINK_NATIVE"] = "no"  # Keeps the note about that out of the commands' output.
 # Few tests read the timeline, latency and rate plots, which take seconds. Those pass `--plot`.
 os.environ["WEAKLINK_PLOT"] = "no"
-for variable in ("GITHUB_RUN_ID", "GITHUB_RUN_ATTEMPT"):  # They change what commands save.
+# These change what commands save.
+for variable in ("GITHUB_RUN_ID", "GITHUB_RUN_ATTEMPT", "WEAKLINK_SESSION"):
     os.environ.pop(variable, None)
 
 

@@ -30,8 +30,12 @@ class ReportedCommand(CommandWithExamples):
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command, which counts as unfinished until it returns."""
+        from weaklink.harness.store.job_status import record_exit_code
+
         with self._track(ctx.params), self._track_shard(ctx.params):
-            return super().invoke(ctx)
+            exit_code = super().invoke(ctx)
+            record_exit_code(ctx.params["results_dir"], exit_code)
+            return exit_code
 
     def _track(self, params: Mapping[str, Any]) -> AbstractContextManager[None]:
         from weaklink.harness.runner.publishing.reports import track_command

@@ -28,7 +28,7 @@ from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test,
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.job_status import stamp_workflow_run
+from weaklink.harness.store.job_status import stamp_run
 from weaklink.harness.store.run_directory import (
     RunDirectory,
     create_run_directory,
@@ -254,7 +254,7 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     if outcome.exit_code == EXIT_OK:
         run_dir.delete_node_data()
     run_dir.save_results(outcome)
-    stamp_workflow_run(run_dir.path.parent.parent)
+    stamp_run(run_dir.path)
     if not run_dir.write_errors:
         return outcome
     reason = next(iter(run_dir.write_errors.values()))

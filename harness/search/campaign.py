@@ -67,7 +67,7 @@ from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.store import campaign_stats, failure_db
 from weaklink.harness.store.acceptance_history import find_obsolete_reasons
 from weaklink.harness.store.campaign_stats import PlanFileTally, is_simulated
-from weaklink.harness.store.job_status import get_workflow_run_id, stamp_workflow_run
+from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.run_directory import (
     delete_run_directory,
     format_directory_name,
@@ -198,7 +198,7 @@ class Campaign(Generic[R]):
             self._load_accepted_failures(plan.path)
 
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
-        self._stats.workflow_run_id = get_workflow_run_id()
+        self._stats.session_id = campaign_stats.get_session_id()
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
         self._shrink_queue: list[RunResult] = []

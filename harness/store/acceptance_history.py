@@ -8,16 +8,19 @@ obsolete until the user deletes it or changes its reason. Each plan file has its
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence
 
 from msgspec import Struct
 
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.store.campaign_stats import PlanFileTally, RunTally
 
 # The return of an accepted failure turns a green night red. Calling it fixed therefore takes more
 # evidence than for other failures, which fail the night whether or not they were resolved.
 MAX_CHANCE_OF_ABSENCE = 0.001
+_MAX_ESTIMATED_PASSES = 10**9
 
 
 class AcceptanceStatus(Struct, frozen=True):
@@ -26,6 +29,8 @@ class AcceptanceStatus(Struct, frozen=True):
     Attributes:
         is_obsolete: Whether the failure was resolved, so that the entry no longer accepts it.
         has_returned: Whether the failure has occurred since then.
+        passes_needed: About how many more passing runs make the entry obsolete, or None if the
+            failure's rate is unknown.
     """
 
     file: str
@@ -33,11 +38,14 @@ class AcceptanceStatus(Struct, frozen=True):
     reason: str
     is_obsolete: bool = False
     has_returned: bool = False
+    passes_needed: int | None = None
 
     @property
     def advice(self) -> str:
-        """What happened to an obsolete entry, and what to do about it."""
+        """What to know about an entry that is obsolete, or whose failure was not seen."""
         entry = f'"{self.reason}" in {self.file}'
+        if not self.is_obsolete:
+            return f"The acceptance {entry} still applies. {self._describe_expiry()}"
         if self.has_returned:
             return (
                 f"The failure is back after it was resolved, so {entry} no longer accepts it. "
@@ -47,6 +55,14 @@ class AcceptanceStatus(Struct, frozen=True):
             f"The acceptance {entry} is obsolete, because the failure is resolved. "
             "Delete the entry, or let `weaklink accept` remove it."
         )
+
+    def _describe_expiry(self) -> str:
+        if self.passes_needed is None:
+            return "It cannot become obsolete, because no saved result shows the failure's rate."
+        if self.passes_needed == 0:
+            return "It becomes obsolete when the failure's saved examples pass."
+        runs = pluralize(self.passes_needed, "more passing run")
+        return f"About {runs} would make it obsolete."
 
 
 def track_acceptances(sessions: Sequence[RunTally]) -> list[list[AcceptanceStatus]]:
@@ -124,15 +140,30 @@ class _AcceptanceTracker:
         if previous is None or previous.reason != reason:
             previous = AcceptanceStatus(self._file, self._signature, reason)
         was_obsolete = previous.is_obsolete or tally.obsolete.get(self._signature) == reason
+        passes_needed = self._estimate_passes_needed()
         is_fixed = self._is_absence_significant() and not any(retry_exit_codes)
         has_returned = was_obsolete and not is_fixed and (has_occurred or previous.has_returned)
         self.status = AcceptanceStatus(
-            self._file, self._signature, reason, was_obsolete or is_fixed, has_returned
+            self._file,
+            self._signature,
+            reason,
+            was_obsolete or is_fixed,
+            has_returned,
+            passes_needed,
         )
 
-    def _is_absence_significant(self) -> bool:
+    def _estimate_passes_needed(self) -> int | None:
+        """Estimate the missing passes, if the configurations that failed run equally often."""
+        if not self._failed:
+            return None
+        each = bisect_left(range(_MAX_ESTIMATED_PASSES), True, key=self._is_absence_significant)
+        return each * len(self._failed)
+
+    def _is_absence_significant(self, more_passes: int = 0) -> bool:
         chance = math.prod(
-            compute_chance_of_absence(failed, self._passed[config], self._passed_since[config])
+            compute_chance_of_absence(
+                failed, self._passed[config], self._passed_since[config] + more_passes
+            )
             for config, failed in self._failed.items()
         )
         return chance < MAX_CHANCE_OF_ABSENCE

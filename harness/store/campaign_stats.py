@@ -38,6 +38,7 @@ from weaklink.harness.store.run_directory import (
 from weaklink.harness.store.run_result import RunResult
 
 TALLIES_DIRECTORY = "sessions"
+SESSION_ID_FILE = "session-id"  # In the directory of a run, if its session has an ID.
 UNFINISHED = -1  # The exit code of a run that has no results.
 
 SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
@@ -66,8 +67,8 @@ class _SavedCheck(Struct, frozen=True):
 class SavedRunSummary(Struct):
     """The main fields of a saved run's results.json.
 
-    The last three fields are set on loading: the run's directory relative to the results directory,
-    its start time, and the error if results.json could not be read.
+    The last four fields are set on loading: the run's directory relative to the results directory,
+    its start time, the error if results.json could not be read, and the ID of its session.
     """
 
     plan: str = ""
@@ -89,6 +90,7 @@ class SavedRunSummary(Struct):
     directory: str = ""
     start_time: datetime = datetime.min
     read_error: str = ""
+    session_id: str = ""
 
 
 class FailureStats(Struct, omit_defaults=True):
@@ -157,7 +159,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             Every plan that ran has an entry.
         plan_exit_codes: The number of runs with each exit code, by the name of the plan.
         plan_files: What decides whether an acceptance is obsolete, by the keys of `unaccepted`.
-        workflow_run_id: The run of a GitHub Actions workflow that a campaign was part of, or "".
+        session_id: What `get_session_id` returned during these runs.
     """
 
     started: AwareDatetime
@@ -174,7 +176,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     unaccepted: dict[str, set[str]] = {}
     plan_exit_codes: dict[str, dict[int, RunCount]] = {}
     plan_files: dict[str, PlanFileTally] = {}
-    workflow_run_id: str = ""
+    session_id: str = ""
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -228,6 +230,11 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             if signature in self.failures
             else stats
         )
+
+
+def get_session_id() -> str:
+    """Return the ID that all jobs and attempts of this CI run share, or "" if there is none."""
+    return os.environ.get("WEAKLINK_SESSION") or os.environ.get("GITHUB_RUN_ID", "")
 
 
 def describe_configuration(run: RunResult | SavedRunSummary) -> str:
@@ -316,7 +323,7 @@ def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
 
 
 def group_into_sessions(
-    campaigns: Iterable[RunTally], runs: Iterable[SavedRunSummary]
+    campaigns: Iterable[RunTally], runs: Iterable[SavedRunSummary], current_id: str = ""
 ) -> list[RunTally]:
     """Group campaigns and single runs into test sessions, and return their statistics.
 
@@ -325,7 +332,7 @@ def group_into_sessions(
     entry for each session, oldest first.
 
     Runs are grouped from newest to oldest. This keeps the latest session whole, whatever ran in the
-    hours before it.
+    hours before it. Runs with the session ID `current_id` are the newest, whatever their times.
     """
     tallies = list(campaigns)
     counted = {directory for tally in tallies for directory in tally.directories}
@@ -335,9 +342,13 @@ def group_into_sessions(
         if run.directory not in counted and run.exit_code != UNFINISHED
     ]
 
+    tallies.sort(key=lambda tally: tally.started, reverse=True)
+    if current_id:
+        tallies.sort(key=lambda tally: tally.session_id != current_id)
+
     groups: list[list[RunTally]] = []
     seen_work: set[tuple[str, str]] = set()
-    for tally in sorted(tallies, key=lambda tally: tally.started, reverse=True):
+    for tally in tallies:
         work = {(campaign, name) for campaign in tally.campaigns for name in tally.passed}
         if not groups or _is_in_earlier_session(
             tally, groups[-1], is_repeat=bool(work & seen_work)
@@ -362,12 +373,12 @@ def _is_in_earlier_session(
     new session, because the user wants to see what has changed. That rule does not apply to
     campaigns that overlap, or to long campaigns that a script runs in a loop.
 
-    Campaigns in GitHub Actions need none of these rules: each workflow run is one session.
+    Runs that have a session ID need none of these rules.
     """
-    if tally.workflow_run_id:
+    if tally.session_id:
         for later in session:
-            if later.workflow_run_id:
-                return later.workflow_run_id != tally.workflow_run_id
+            if later.session_id:
+                return later.session_id != tally.session_id
     gap = session[-1].started - tally.ended
     if gap < timedelta(0):
         return False
@@ -382,6 +393,7 @@ def _is_in_earlier_session(
 def _tally_single_run(run: SavedRunSummary) -> RunTally:
     """Return run statistics that count only this run."""
     tally = RunTally(run.start_time, run.start_time + timedelta(seconds=run.duration_s))
+    tally.session_id = run.session_id
     tally.add_run(run, run.start_time, run.directory, run.signature)
     return tally
 
@@ -394,7 +406,9 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
     """
     exits: Counter[int] = Counter()
     passed: Counter[str] = Counter()
-    session = RunTally(tallies[0].started, max(tally.ended for tally in tallies), exits, passed)
+    started = min(tally.started for tally in tallies)
+    session = RunTally(started, max(tally.ended for tally in tallies), exits, passed)
+    session.session_id = tallies[-1].session_id
     for tally in tallies:
         for code, runs in tally.exit_codes.items():
             exits[code] += runs
@@ -501,6 +515,8 @@ def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | 
         if not found:
             return None
         run = SavedRunSummary(read_error=str(error) if RESULTS_FILE in found else "")
+    with suppress(UserError):
+        run.session_id = safe_read_json(directory / SESSION_ID_FILE, str)
     run.directory = relative_path
     run.plan = run.plan or directory.parent.name
     run.start_time = (

@@ -3,6 +3,7 @@
 Nothing can be written when a command is killed or skipped. A command therefore creates a marker
 first and deletes it when it finishes, and saved results are stamped with their workflow run.
 A shard leaves a record when it finishes, and a merge records the jobs that it expected.
+Only a session ID shows that results are current, since a cache restores all these files.
 Write errors of a command that runs tests are ignored here, because saving the runs reports them.
 """
 
@@ -21,12 +22,15 @@ from msgspec import Meta, Struct
 from msgspec.json import encode
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.file_names import UNFINISHED_SUFFIX
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.store.campaign_stats import (
+    SESSION_ID_FILE,
     TALLIES_DIRECTORY,
     AwareDatetime,
+    get_session_id,
     list_current_tallies,
 )
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic
@@ -34,9 +38,14 @@ from weaklink.harness.store.triage import SessionSummary
 
 T = TypeVar("T")
 
+SESSION_ID_ADVICE = (
+    "Set WEAKLINK_SESSION in every job to an ID of this CI run, such as its pipeline number."
+)
+
 _STAMP_FILE = "weaklink-workflow-run"
 _MERGE_FILE = "weaklink-merged-jobs"
 _SHARD_SUFFIX = ".shard"
+_EXIT_SUFFIX = ".exit"
 _MAX_NAMED_SHARDS = 20
 
 
@@ -64,7 +73,12 @@ class _ShardRecord(Struct, frozen=True):
     command: ShardedCommand
     number: int
     started: AwareDatetime
-    workflow_run_id: str
+    session_id: str
+
+
+class _ExitRecord(Struct, frozen=True):
+    exit_code: int
+    session_id: str
 
 
 class MergedJob(Struct, frozen=True):
@@ -73,13 +87,13 @@ class MergedJob(Struct, frozen=True):
     Attributes:
         runs: The number of its runs in the latest session.
         problem: Why it is incomplete, as the end of a sentence that starts with its name, or "".
-        has_failed: Whether the CI system says that it failed.
+        exit_code: The combined exit code of its commands, or 1 if the CI system says it failed.
     """
 
     name: str
     runs: int = 0
     problem: str = ""
-    has_failed: bool = False
+    exit_code: int = EXIT_OK
 
 
 class _MergeRecord(Struct, frozen=True):
@@ -89,7 +103,7 @@ class _MergeRecord(Struct, frozen=True):
 
 
 class JobStatus(Struct, frozen=True):
-    """What the current job has done: a workflow run in GitHub Actions, or else the last command.
+    """What the current job has done: the session with the current ID, or else the last command.
 
     Attributes:
         has_results: Whether the latest session has runs of this job.
@@ -105,8 +119,8 @@ class JobStatus(Struct, frozen=True):
 
     @property
     def failed_jobs(self) -> list[str]:
-        """The names of the merged jobs that failed according to the CI system."""
-        return [job.name for job in self.merged_jobs if job.has_failed]
+        """The names of the merged jobs that ended with an exit code other than 0."""
+        return [job.name for job in self.merged_jobs if job.exit_code]
 
     @property
     def is_complete(self) -> bool:
@@ -164,32 +178,39 @@ def _load_command_status(
     return JobStatus(has_results, tuple(sorted({marker.command for marker in markers})))
 
 
-def assess_job(
-    job_dir: Path, sessions: Sequence[SessionSummary], merged_sessions: Sequence[SessionSummary]
-) -> MergedJob:
-    """Determine whether a job with these `sessions` did its part of the latest merged session."""
+def assess_job(job_dir: Path, sessions: Sequence[SessionSummary]) -> MergedJob:
+    """Determine whether a job with these `sessions` did its part of the current session."""
+    session_id = get_session_id()
     status = _load_command_status(job_dir, sessions, _find_job_attempt(job_dir))
+    exits = _load_files(job_dir, _EXIT_SUFFIX, _ExitRecord).values()
+    exit_codes = [record.exit_code for record in exits if record.session_id == session_id]
 
     runs = 0
-    if status.has_results and merged_sessions:
-        start = merged_sessions[-1].start_time
-        runs = sum(session.runs for session in sessions if session.end_time >= start)
+    if status.has_results:
+        runs = sum(session.runs for session in sessions if session.session_id == session_id)
     if status.unfinished:
         problem = f"did not finish its {join_with_conjunction(status.unfinished, 'and')} command"
     elif not sessions:
         problem = "left no results"
     elif not runs:
-        problem = "has only the results of earlier sessions"
+        problem = f"ran nothing in session {session_id}"
     else:
         problem = ""
-    return MergedJob(str(job_dir), runs, problem)
+    return MergedJob(str(job_dir), runs, problem, combine_exit_codes(exit_codes))
+
+
+def record_exit_code(results_dir: Path, exit_code: int) -> None:
+    """Record that a command did not pass, which its saved runs may not show, as in a sweep."""
+    if exit_code and (session_id := get_session_id()):
+        path = results_dir / TALLIES_DIRECTORY / f"{exit_code}{_EXIT_SUFFIX}"
+        _save(results_dir, path, _ExitRecord(exit_code, session_id))
 
 
 def _find_job_attempt(job_dir: Path) -> str:
     """Return the attempt of this workflow run in which a job last ran. Not all are repeated."""
     attempts = [marker.workflow_run for marker in _load_markers(job_dir).values()]
     for attempt in (*attempts, _load_stamp(job_dir)):
-        if attempt.startswith(f"{get_workflow_run_id()}-"):
+        if attempt.rpartition("-")[0] == get_session_id():
             return attempt
     return _get_workflow_run()
 
@@ -226,18 +247,17 @@ def _load_merged_jobs(
 @contextmanager
 def record_shard(results_dir: Path, command: ShardedCommand, number: int) -> Iterator[None]:
     """Record that a shard has finished, if the block ends normally."""
-    record = _ShardRecord(command, number, datetime.now().astimezone(), get_workflow_run_id())
+    record = _ShardRecord(command, number, datetime.now().astimezone(), get_session_id())
     yield
     _save(results_dir, _get_shard_path(results_dir, record), record)
 
 
 def copy_shard_records(job_dirs: Sequence[Path], results_dir: Path) -> None:
-    """Save the newest record of each shard in `results_dir`."""
-    records: list[_ShardRecord] = []
-    for directory in (results_dir, *job_dirs):
-        records += _load_files(directory, _SHARD_SUFFIX, _ShardRecord).values()
-    for record in sorted(records, key=lambda record: record.started):
-        _write(results_dir, _get_shard_path(results_dir, record), record)
+    """Save the records of the current session's shards in `results_dir`."""
+    for job_dir in job_dirs:
+        for record in _load_files(job_dir, _SHARD_SUFFIX, _ShardRecord).values():
+            if record.session_id == get_session_id():
+                _write(results_dir, _get_shard_path(results_dir, record), record)
 
 
 def _get_shard_path(results_dir: Path, record: _ShardRecord) -> Path:
@@ -249,8 +269,9 @@ def _describe_missing_shards(
     results_dir: Path, sessions: Sequence[SessionSummary]
 ) -> Iterator[str]:
     records = list(_load_files(results_dir, _SHARD_SUFFIX, _ShardRecord).values())
-    if run_id := get_workflow_run_id():
-        records = [record for record in records if record.workflow_run_id == run_id]
+    session_id = get_session_id() or (sessions[-1].session_id if sessions else "")
+    if session_id:
+        records = [record for record in records if record.session_id == session_id]
     elif len(sessions) > 1:
         records = [record for record in records if record.started > sessions[-2].end_time]
 
@@ -266,6 +287,15 @@ def _describe_missing_shards(
             yield f"Shard {names[0]} is missing from {subject}"
         elif names:
             yield f"Shards {join_with_conjunction(names, 'and')} are missing from {subject}"
+        elif count > 1 and not session_id:
+            yield f"Some shards of `{command.label}` may be from a cache. {SESSION_ID_ADVICE}"
+
+
+def stamp_run(run_dir: Path) -> None:
+    """Record that a saved run belongs to the current session, if that has an ID."""
+    if session_id := get_session_id():
+        _save(run_dir, run_dir / SESSION_ID_FILE, session_id)
+        stamp_workflow_run(run_dir.parent.parent)
 
 
 def stamp_workflow_run(results_dir: Path) -> None:
@@ -308,13 +338,8 @@ def _has_newer_format(results_dir: Path) -> bool:
     return False
 
 
-def get_workflow_run_id() -> str:
-    """Return the ID that all jobs and attempts of this workflow run share, or "" if none."""
-    return os.environ.get("GITHUB_RUN_ID", "")
-
-
 def _get_workflow_run() -> str:
-    if run_id := get_workflow_run_id():
+    if run_id := get_session_id():
         return f"{run_id}-{os.environ.get('GITHUB_RUN_ATTEMPT', '1')}"
     return ""
 

@@ -99,6 +99,7 @@ class SessionSummary(Struct, frozen=True):
     errored: int
     gaps: Mapping[str, int] = {}
     plan_exit_codes: Mapping[str, Mapping[int, int]] = {}
+    session_id: str = ""
 
 
 class SessionStatus(Struct, frozen=True):
@@ -157,6 +158,7 @@ class TriageReport(Struct, frozen=True):
             latest session.
         search_gaps: The gaps of each search in the latest session, by its name.
         obsolete_acceptances: The obsolete entries of the plans that ran in the latest session.
+        unseen_acceptances: Their other entries whose failure did not occur in that session.
     """
 
     groups: tuple[FailureGroup, ...]
@@ -165,6 +167,7 @@ class TriageReport(Struct, frozen=True):
     uncovered_assertions: dict[str, list[str]] = {}
     search_gaps: dict[str, list[Gap]] = {}
     obsolete_acceptances: tuple[AcceptanceStatus, ...] = ()
+    unseen_acceptances: tuple[AcceptanceStatus, ...] = ()
 
     @property
     def unaccepted_gaps(self) -> list[Gap]:
@@ -186,7 +189,7 @@ def load_triage(
     campaigns = list(campaign_stats.load_tallies(results_dir).values())
     if unsaved:
         campaigns.append(unsaved)
-    tallies = campaign_stats.group_into_sessions(campaigns, runs)
+    tallies = campaign_stats.group_into_sessions(campaigns, runs, campaign_stats.get_session_id())
     if not tallies:
         return TriageReport((), (), tuple(runs))
     acceptances = track_acceptances(tallies)
@@ -218,8 +221,12 @@ def load_triage(
     )
 
     latest = tallies[-1]
-    obsolete = [
-        entry for entry in acceptances[-1] if entry.is_obsolete and entry.file in latest.plan_files
+    entries = [entry for entry in acceptances[-1] if entry.file in latest.plan_files]
+    obsolete = [entry for entry in entries if entry.is_obsolete]
+    unseen = [
+        entry
+        for entry in entries
+        if not entry.is_obsolete and entry.signature not in latest.plan_files[entry.file].failed
     ]
     return TriageReport(
         groups=tuple(groups),
@@ -228,6 +235,7 @@ def load_triage(
         uncovered_assertions=find_uncovered_assertions(latest.assertion_coverage),
         search_gaps=latest.search_gaps,
         obsolete_acceptances=tuple(obsolete),
+        unseen_acceptances=tuple(unseen),
     )
 
 
@@ -513,4 +521,5 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
         errored,
         tally.gaps,
         tally.plan_exit_codes,
+        tally.session_id,
     )

@@ -29,6 +29,8 @@ def merge_results(job_dirs: Sequence[Path], job_results: Sequence[str], results_
         for group in merged.triage.groups:
             if group.state in ACTIVE_STATES:
                 lines.append(f"{group.state}: {group.summary}")
+        for entry in merged.triage.unseen_acceptances:
+            lines += [f"not seen: {entry.signature}", entry.advice]
         lines += dict.fromkeys(entry.advice for entry in merged.triage.obsolete_acceptances)
     echo(merged.title)
     for line in lines:

@@ -254,7 +254,8 @@ def merge(directories: tuple[str, ...], job_result: tuple[str, ...], results_dir
     """Merge the results of jobs and shards into one page.
 
     The page names each job and shard that is missing. The exit code is 0 only if all of them
-    finished, and every failure is accepted.
+    finished, and every failure is accepted. Outside GitHub Actions, set WEAKLINK_SESSION to an ID
+    of the CI run, both in the jobs and for this command.
     """
     from weaklink.harness.cli.commands.merge import merge_results
 

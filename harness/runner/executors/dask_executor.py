@@ -53,6 +53,7 @@ from weaklink.harness.runner.executors.remote_task import (
 )
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.reproduction.repro_command import executable_name
+from weaklink.harness.store.job_status import stamp_run
 from weaklink.harness.store.run_directory import create_unique_directory
 from weaklink.harness.store.run_result import RunResult
 
@@ -328,7 +329,9 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
         )
         files = _rename_directory(files, remote_dir.name, local_dir.name)
         moved = replace(outcome, directory=plan_loader.relative_to_cwd(local_dir))
-        result = moved if result is outcome else replace(result, outcome=moved)
+        write_files(files)
+        stamp_run(local_dir)  # A worker does not know the session ID.
+        return moved if result is outcome else replace(result, outcome=moved)
     write_files(files)
     return result
 

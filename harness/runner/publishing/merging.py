@@ -36,9 +36,7 @@ class MergeResult(Struct, frozen=True):
     @property
     def exit_code(self) -> int:
         """0 if everything ran, and the latest session has no unaccepted failure or gap."""
-        codes = []
-        if self.status.failed_jobs:
-            codes.append(EXIT_FAILED)
+        codes = [job.exit_code for job in self.status.merged_jobs]
         if not self.status.is_complete or self.triage.unaccepted_gaps:
             codes.append(EXIT_UNKNOWN)
         if self.status.has_results:
@@ -61,8 +59,14 @@ def merge_jobs(
         results_dir: The directory for the merged results. It may have those of earlier nights.
 
     Raises:
-        UserError: If `results_dir` belongs to one of the jobs, or cannot be written.
+        UserError: If the session has no ID, or if `results_dir` belongs to one of the jobs or
+            cannot be written.
     """
+    if not campaign_stats.get_session_id():
+        raise UserError(
+            "merge needs a session ID to tell new results from cached ones. "
+            + job_status.SESSION_ID_ADVICE
+        )
     for job_dir in job_dirs:
         if results_dir.resolve().is_relative_to(job_dir.resolve()):
             raise UserError(f"{job_dir}: cannot be merged into itself; pass another --results-dir")
@@ -99,10 +103,9 @@ def _merge_directories(job_dirs: Sequence[Path], results_dir: Path) -> list[Merg
     results_merge.copy_sweep_reports(readable, results_dir)
     job_status.copy_shard_records(readable, results_dir)
 
-    sessions = load_triage(results_dir).sessions
     for job_dir in readable:
         job_sessions = load_triage(job_dir).sessions
-        jobs.append(job_status.assess_job(job_dir, job_sessions, sessions))
+        jobs.append(job_status.assess_job(job_dir, job_sessions))
     return jobs
 
 
@@ -118,5 +121,5 @@ def _assess_reported_result(name: str, result: str) -> MergedJob:
     if result == "success":
         return MergedJob(name)
     if result == "failure":
-        return MergedJob(name, has_failed=True)
+        return MergedJob(name, exit_code=EXIT_FAILED)
     return MergedJob(name, problem=f"did not finish ({result or 'no result'})")

@@ -220,6 +220,19 @@ def test_rare_failure_stays_accepted_after_a_quiet_night(checks: dict[str, Check
     assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
 
 
+def test_merge_says_when_an_unseen_failure_stops_being_accepted(
+    checks: dict[str, CheckResult],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    fail_and_accept()
+    del checks["data"]
+    monkeypatch.setenv("WEAKLINK_SESSION", "2")
+    run_night()
+    assert main(["merge", "results", "--results-dir", "merged"]) == 0
+    assert "still applies. About" in capsys.readouterr().out
+
+
 def test_sweep_and_campaign_keep_each_others_entries() -> None:
     ACCEPTED_FILE.write_text("failures: [{check: data, code: old, reason: Swept}]")
     swept = load_accepted(ACCEPTED_FILE)

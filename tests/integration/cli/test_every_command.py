@@ -76,6 +76,7 @@ def run_case(command: str, case: Case, directory: Path) -> None:
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith("GITHUB_")
     }
+    environment["WEAKLINK_SESSION"] = "1"
     environment["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     process = subprocess.run(
         ["weaklink", command, *shlex.split(case.arguments)],

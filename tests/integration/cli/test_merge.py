@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.browser import Browser
-from tests.unit.harness.store.test_triage import LOST, STALE, write_campaign
+from tests.unit.harness.store.test_triage import LOST, PASS, STALE, write_campaign
 from weaklink.harness import report
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.failure_db import load_failures, save_issue_link
+from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.triage import load_triage
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
@@ -24,6 +25,7 @@ PAGE = RESULTS / "index.html"
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("GITHUB_RUN_ID", "1")
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     Path("a.yaml").write_text(PLAN)
     Path("b.yaml").write_text(PLAN)
@@ -59,22 +61,72 @@ def test_shard_of_another_command_does_not_count(other: str) -> None:
     assert main(["merge", "one", "two"]) == 2
 
 
-@pytest.mark.parametrize("run_ids", [("1", "2"), ("", "")])
-def test_shard_of_the_last_night_does_not_count(
-    run_ids: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("command", ["chaos --max-time 1ms", "run --test-count 2"])
+@pytest.mark.parametrize("cache", ["merged", "per job"])
+def test_restored_results_do_not_count(
+    command: str, cache: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("GITHUB_RUN_ID", run_ids[0])
-    search("one", "--shard", "1/2")
-    search("two", "--shard", "2/2")
-    assert main(["merge", "one", "two"]) == 0
-    monkeypatch.setenv("GITHUB_RUN_ID", run_ids[1])
-    search("two", "--shard", "2/2")
-    assert main(["merge", "two"]) == 2
-    assert "Shard 1" in PAGE.read_text()
+    def run_shard(number: str) -> None:
+        options = f"a.yaml --seed 0 --jobs 1 --shard {number}/2 --results-dir {number}"
+        assert main(f"{command} {options}".split()) == 0
+
+    monkeypatch.delenv("GITHUB_RUN_ID")
+    monkeypatch.setenv("WEAKLINK_SESSION", "night-1")
+    for job in ("1", "2"):
+        run_shard(job)
+    assert main(["merge", "1", "2"]) == 0
+    if cache == "merged":
+        for job in ("1", "2"):
+            shutil.rmtree(job)
+            shutil.copytree(RESULTS, job)
+    else:
+        shutil.rmtree(RESULTS)
+
+    monkeypatch.setenv("WEAKLINK_SESSION", "night")
+    assert main(["merge", "1", "2"]) == 2
+    run_shard("1")
+    for jobs in (["1", "2"], ["1", "2"], ["2"], ["1"]):
+        assert main(["merge", *jobs]) == 2, jobs
+    assert "Shard 2" in PAGE.read_text()
+    run_shard("2")
+    for _ in range(2):
+        assert main(["merge", "1", "2"]) == 0
+        assert [session.runs for session in load_triage(RESULTS).sessions] == [2, 2]
+
+
+def test_shards_do_not_pass_without_a_session_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("GITHUB_RUN_ID")
+    for shard in ("1/2", "2/2"):
+        assert search("one", "--shard", shard) == 0
+    assert main(["github", "--results-dir", "one"]) == 2
+    assert main(["merge", "one"]) == 254
+    monkeypatch.setenv("WEAKLINK_SESSION", "1")
+    assert main(["merge", "one"]) == 2
+
+
+@pytest.mark.parametrize(("earlier", "current", "exit_code"), [(PASS, LOST, 1), (LOST, PASS, 0)])
+def test_clocks_do_not_decide_which_night_is_current(
+    earlier: str, current: str, exit_code: int
+) -> None:
+    write_campaign(Path("one"), 0, {"a": {current: 1}}, session_id="1")
+    write_campaign(Path("one"), 24, {"a": {earlier: 1}}, session_id="0")
+    stamp_workflow_run(Path("one"))
+    assert main(["merge", "one"]) == exit_code
+
+
+def test_failed_command_counts_even_if_no_saved_run_shows_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert main(["run", "b.yaml", *FAILING, "--results-dir", "one"]) == 1
+    Path("one/b/latest/results.json").write_text("{")
+    search("one")
+    assert main(["merge", "one"]) == 1
+    monkeypatch.setenv("GITHUB_RUN_ID", "2")
+    search("one")
+    assert main(["merge", "one"]) == 0
 
 
 def test_verdict_on_every_pair_of_job_outcomes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("GITHUB_RUN_ID", "1")
     assert search("yesterday", *FAILING) == 1
     assert main(["merge", "yesterday", "--results-dir", "cache"]) == 1
 
@@ -95,12 +147,11 @@ def test_verdict_on_every_pair_of_job_outcomes(monkeypatch: pytest.MonkeyPatch) 
         assert main(["merge", *jobs]) == (1 if "failed" in jobs else completeness_code), jobs
         assert main(["github"]) == completeness_code, jobs
         page = report.write_results_index(RESULTS).read_text()
-        assert {job for job in jobs if f"The job {job}" in page} == missing
+        assert {job for job in jobs if f"The job {job}" in page} == set(jobs) - {"passed"}
         shutil.rmtree(RESULTS)
 
 
 def test_second_attempt_completes_the_night(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("GITHUB_RUN_ID", "1")
     search("one", "--shard", "1/2")
     assert main(["merge", "one", "two"]) == 2
     monkeypatch.setenv("GITHUB_RUN_ATTEMPT", "2")
@@ -121,8 +172,7 @@ def test_result_from_the_ci_system_counts() -> None:
         assert main(["merge", "one", "--job-result", result]) == exit_code
 
 
-def test_gap_is_not_hidden_by_a_job_that_accepts_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("GITHUB_RUN_ID", "1")
+def test_gap_is_not_hidden_by_a_job_that_accepts_it() -> None:
     assert search("one", "b.yaml") == 2
     assert search("two", "b.yaml", "--accept-gap", "plans-not-run") == 0
     assert main(["merge", "one", "two"]) == 2
@@ -141,7 +191,8 @@ def test_examples_and_issue_links_of_all_jobs_are_kept() -> None:
 
 def test_runs_that_started_in_the_same_millisecond_stay_apart() -> None:
     for job, failure in (("one", LOST), ("two", STALE)):
-        write_campaign(Path(job), 0, {"a": {failure: 1}}, name=job)
+        write_campaign(Path(job), 0, {"a": {failure: 1}}, name=job, session_id="1")
+        stamp_workflow_run(Path(job))
         (plan,) = Path(job).glob("a/*/plan.yaml")
         plan.write_text(failure)
     for _ in range(2):

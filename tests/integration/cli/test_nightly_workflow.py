@@ -152,6 +152,7 @@ def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
     workspace.mkdir()
     with monkeypatch.context() as patch:
         patch.chdir(workspace)
+        patch.setenv("GITHUB_RUN_ID", "1")
         patch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary.md"))
         failure = ["toy-split-brain", "--set", "expect={}", "--driver", "sim", "--seed", "1"]
         assert main(["chaos", *failure, "--max-time", "0s", "--jobs", "1"]) == 1

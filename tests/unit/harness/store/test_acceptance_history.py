@@ -11,6 +11,7 @@ import pytest
 from weaklink.harness.store.acceptance_history import (
     compute_chance_of_absence,
     find_obsolete_reasons,
+    track_acceptances,
 )
 from weaklink.harness.store.campaign_stats import PlanFileTally, RunTally
 
@@ -45,6 +46,8 @@ def test_documented_number_of_passes_is_needed(failed: int, passed: int, needed:
     nights = [make_night(failed, passed, reason=""), make_night(0, needed - 1)]
     assert not is_obsolete(*nights)
     assert is_obsolete(*nights, make_night(0, 1))
+    (entry,) = track_acceptances([nights[0], make_night(0, 1)])[-1]
+    assert entry.passes_needed == needed - 1
 
 
 @pytest.mark.parametrize("rate", [0.01, 0.05, 0.2])

@@ -53,6 +53,7 @@ def write_campaign(
     name: str = "chaos",
     flags: str = "",
     retried: Mapping[str, list[int]] = {},
+    session_id: str = "",
 ) -> None:
     """Write a campaign's tally, and one run directory for each plan and failure.
 
@@ -63,6 +64,7 @@ def write_campaign(
         hours_after_start(hours + duration_h),
         campaigns=[name],
         retried=dict(retried),
+        session_id=session_id,
     )
     for plan, counts in runs.items():
         for failure, count in counts.items():
