@@ -355,7 +355,7 @@ def _is_held_by_delay(found: Disruption, analysis: RecoveryAnalysis) -> bool:
 
 
 def _may_be_idle_by_design(found: Disruption, analysis: RecoveryAnalysis) -> bool:
-    """Return whether a node was never seen to work beside another, although it had the chance."""
+    """Return whether a node was never seen to work alongside another, despite the chance."""
     if found.has_baseline or not found.group.node:
         return False
     return not (analysis.has_early_fault() or _is_held_by_delay(found, analysis))

@@ -60,7 +60,7 @@ def _describe_timeouts(history: History) -> list[str]:
 
 
 def _find_broken_operation(history: History) -> str:
-    """Return an operation that never succeeded in so many attempts that more would not help."""
+    """Return an operation that was tried often and never succeeded, or ""."""
     for kind, calls in group_by(
         history.calls, lambda call: classify_operation(call.invoke)
     ).items():

@@ -604,8 +604,8 @@ class ExternalCluster(LiveCluster):
     def _is_cut_off(self, member: ClusterMember) -> bool:
         """Return whether a node has lost something without which a correct program may exit.
 
-        A running node needs a majority of its own service, and may need any other service that
-        listens on a port. The loss of a minority of its replicas is what they exist to survive.
+        A running node needs a majority of its replicas, and may need any other service that
+        listens on a port. The loss of a minority is what replicas exist to survive.
         """
         node = member.name
         if node in self._starting_nodes or self.link_fault_tags - self._faulty_links.keys():
