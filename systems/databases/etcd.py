@@ -525,7 +525,10 @@ class EtcdClient:
         response = await self._post("kv/deleterange", {"key": key})
         if response.get("deleted") != "1":
             return fail(
-                op, ["unavailable", "the lock was lost when its lease expired"], session=lease
+                op,
+                ["unavailable", "the lock was lost when its lease expired"],
+                session=lease,
+                served=True,
             )
         return ok(op, None, position=_header_revision(response), session=lease)
 
@@ -543,7 +546,7 @@ class EtcdClient:
         }
         response = await self._post("kv/txn", {"compare": [compare], "success": [put]})
         if not response.get("succeeded"):
-            return fail(op, ["refused", "the lock was lost when its lease expired"])
+            return fail(op, ["refused", "the lock was lost when its lease expired"], served=True)
         return ok(op, op.value, position=_header_revision(response))
 
     async def _keep_lease_alive(self, lease: str) -> None:

@@ -295,7 +295,9 @@ class LockHolderClient(RecipeClient):
             if response.type == FAIL:
                 write_result: Op = yield SubOp("create", [path, [self.token, value]])
             elif self.settings.fencing and response.value[0][0] > self.token:
-                return fail(response, ["refused", "fenced off: the register has a newer token"])
+                return fail(
+                    response, ["refused", "fenced off: the register has a newer token"], served=True
+                )
             else:
                 version = response.value[1]["version"] if self.settings.fencing else ANY_VERSION
                 write_result = yield SubOp("setData", [path, [self.token, value], version])
@@ -331,12 +333,13 @@ def propagate_failure(op: Op, last_result: Op) -> Op:
 
     `last_result` is the response to that ZooKeeper request. The completion is `info` if the
     response is `info`, and otherwise `fail`. It copies the response's error, node, session and
-    position (zxid).
+    position (zxid), and whether it was served.
     """
     finish = info if last_result.type == INFO else fail
     return finish(
         op,
         last_result.error,
+        served=last_result.served,
         node=last_result.node,
         session=last_result.session,
         position=last_result.position,

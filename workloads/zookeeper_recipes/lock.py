@@ -122,7 +122,7 @@ class SimpleLock(WatchingLockClient):
         """
         for _ in range(MAX_STEP_ATTEMPTS):
             if self.session_lost:
-                return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
+                return _fail_lost_release(op)
             deleted: Op = yield SubOp("delete", [simple_lock_path(op.key), ANY_VERSION])
             if deleted.type != FAIL or deleted.code == "no-node":
                 return _complete_release(op, deleted, self.request_count)
@@ -336,7 +336,12 @@ def _complete_release(op: Op, deleted: Op, requests: int) -> Op:
         return complete_ok(op, {"requests": requests}, deleted)
     if deleted.type == INFO:
         return propagate_failure(op, deleted)
-    return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
+    return _fail_lost_release(op)
+
+
+def _fail_lost_release(op: Op) -> Op:
+    """Complete the release of a lock that had expired, as it does in a healthy service."""
+    return fail(op, ["unavailable", "the session had ended, so the lock was lost"], served=True)
 
 
 LOCK_CLIENTS: Mapping[str, type[LockHolderClient]] = {

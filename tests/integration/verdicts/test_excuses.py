@@ -129,3 +129,12 @@ def test_safe_but_unavailable_system_gets_advice_that_works(tmp_path: Path) -> N
     assert result.exit_code == EXIT_UNKNOWN
     assert "min_ok_ops_during_faults: 0" in result.remedy and "duration" not in result.remedy
     assert run(tmp_path, thresholds={"min_ok_ops_during_faults": 0}, **plan).exit_code == EXIT_OK
+
+
+@pytest.mark.quick
+def test_lock_holder_that_oversleeps_is_no_outage(tmp_path: Path) -> None:
+    workload = {"name": "lock", "pause_probability": 0.5}
+    result = run(tmp_path, system="zookeeper", workload=workload, time_limit="20s")
+    operations = result.evidence.operations
+    assert operations["write"].failed and operations["release"].failed
+    assert result.results["availability"].data["unserved"] == {}
