@@ -127,7 +127,7 @@ def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
     signature = format_signature(plan, signatures[0])
     if any(outcome.exit_code == EXIT_FAILED for outcome in results.values()):
         return signature
-    return f"{signature} in {plan.name}"
+    return f"{signature} [{plan.name}]"
 
 
 def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -> Iterator[RunNote]:

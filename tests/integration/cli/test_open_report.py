@@ -101,7 +101,7 @@ def test_browser_gets_no_terminal_and_is_not_awaited(
 
 
 def assert_index_lists_runs(count: int) -> None:
-    runs = list(Path("results").glob("*/2*"))
+    runs = list(Path("results").glob("*/2*T*"))
     assert len(runs) == count
     for run in runs:
         assert quote(run.name) in Path("results/index.html").read_text()
