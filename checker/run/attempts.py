@@ -67,6 +67,7 @@ class Excuse(StrEnum):
     DAMAGED_NODE = "at damaged nodes"
     REMOVED_NODE = "at removed nodes"
     TRANSIENT = "transient without a fault"
+    FINAL = "at the very end (too few for a verdict)"
 
 
 class Attempt(Struct, frozen=True, gc=False):

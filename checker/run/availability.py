@@ -315,7 +315,10 @@ class AvailabilityChecker:
                     return problem
         if _is_held_by_delay(ongoing[0], analysis):
             return _explain_pending_delays(ongoing[0], analysis)
-        return _explain_undecided_disruption(ongoing[0])
+        finding = _explain_undecided_disruption(ongoing[0])
+        if not faults:
+            return replace(finding, remedy="Increase --time-limit, to see whether service resumes.")
+        return finding
 
     def _find_lasting_damage(
         self, analysis: RecoveryAnalysis

@@ -249,11 +249,14 @@ class RecoveryAnalysis:
         """Count the unserved requests of a run that passes, by why each does not fail the run."""
         disturbed = merge_intervals(find_disturbed_periods(self._nemesis))
         recovered_at = self.faults_end + (self.time_to_recover() or 0)
+        final = {attempt.invoke.index for attempt in self.list_final_failures()}
 
         def find_excuse(attempt: Attempt) -> Excuse:
             sent = attempt.invoke.time
             if attempt.excuse:
                 return attempt.excuse
+            if attempt.invoke.index in final and sent >= self.faults_end:
+                return Excuse.FINAL
             ends = [end for start, end in disturbed if start <= attempt.completion.time]
             if not ends:
                 return Excuse.STARTUP if sent < self._serving_since else Excuse.TRANSIENT

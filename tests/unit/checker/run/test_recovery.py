@@ -307,3 +307,9 @@ def test_rare_requests_to_a_new_leader_are_no_outage() -> None:
     result = check_availability(respond)
     assert result.verdict == Verdict.VALID
     assert "warning" not in result.data
+
+
+def test_last_failure_of_an_operation_is_not_called_transient() -> None:
+    result = check_availability(lambda at, node, f: "timeout" if at == END_MS - 100 else None)
+    assert result.data["unserved"]["at the very end (too few for a verdict)"] == 3
+    assert "recovered" not in result.data["evidence"]
