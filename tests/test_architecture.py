@@ -319,6 +319,7 @@ def test_constraints_pin_every_development_requirement() -> None:
 EXTERNAL_PHRASES = {
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
+    ("harness/store/error_findings.py", "runtime error"),  # Go.
     ("harness/drivers/live/containers/project.py", "already exists"),  # containerd.
     ("harness/client/sql_session.py", "is not available"),  # PostgreSQL, about an extension.
     ("harness/protocols/sql.py", "repeatable read"),  # An SQL statement of a service.
