@@ -53,7 +53,8 @@ def _handle_signal(signum: int) -> None:
         handler(signum, sys._getframe(2))
     elif handler == signal.SIG_DFL and signum not in _IGNORED_BY_DEFAULT:
         channel.send("end")
-        signal.signal(signum, signal.SIG_DFL)
+        if signum != signal.SIGKILL:  # Its action cannot be set.
+            signal.signal(signum, signal.SIG_DFL)
         _kill(_getpid(), signum)
 
 
