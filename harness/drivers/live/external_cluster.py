@@ -133,6 +133,7 @@ RELAY_WARNING = (
     "Partitions use TCP relays instead, which programs bypass if they learn each other's real "
     "addresses"
 )
+_SIGNAL_DELAY_S = 2.0  # How long a node that a command has signaled may take to be seen as dead.
 
 
 class ExternalCluster(LiveCluster):
@@ -189,7 +190,7 @@ class ExternalCluster(LiveCluster):
         self._monitored_starts: list[ClusterMember] = []
         self._starting_nodes: set[NodeId] = set()  # Restarted, and not yet accepting connections.
         self._faulty_links: dict[str, Sequence[DirectedLink]] = {}  # By the tag of the fault.
-        self._has_started_command = False  # That of an `exec` fault, which may signal a node.
+        self._recent_commands = 0  # Those of `exec` faults, which may signal any node.
         self._authority: RunAuthority | None = None
         self._certificate_pem = b""
         self._captured_secrets: dict[str, None] = {}  # An ordered set.
@@ -625,8 +626,15 @@ class ExternalCluster(LiveCluster):
         if fatal_signal is None:
             return False
         if fatal_signal not in PROGRAM_ERROR_SIGNALS:
-            return not (self._has_started_command or node in self._killed_senders.values())
+            return not (self._recent_commands or node in self._killed_senders.values())
         return not (node in self._list_damaged_nodes() and may_be_refusal(exit_status))
+
+    def _on_command_exit(self, tag: str) -> None:
+        def forget_command() -> None:
+            self._recent_commands -= 1
+
+        self.roles.report_trigger(CLIENTS, command_ended_state(tag))
+        asyncio.get_running_loop().call_later(_SIGNAL_DELAY_S, forget_command)
 
     def _list_damaged_nodes(self) -> set[NodeId]:
         return {node for node, fault in self.node_faults.active if fault == DISK_CORRUPTED}
@@ -1007,8 +1015,8 @@ class ExternalCluster(LiveCluster):
         operator = self._launcher.operator
         if isinstance(action, StartCommand):
             urls = self.system.url_placeholders(self.network.get_advertised_addresses(CLIENTS))
-            on_exit = partial(self.roles.report_trigger, CLIENTS, command_ended_state(action.tag))
-            self._has_started_command = True
+            on_exit = partial(self._on_command_exit, action.tag)
+            self._recent_commands += 1
             operator.start_command(action, self.hosts.controller_host, urls, on_exit)
             return ActionResult(True)
         if isinstance(action, AwaitCommand):
