@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Mapping
 from typing import Protocol
 
 from msgspec import Struct
@@ -21,7 +21,7 @@ from weaklink.harness.generator.base import (
     to_generator,
 )
 from weaklink.harness.generator.threads import clients, nemesis
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
+from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
 
 PROMPT_RESPONSE = SECOND  # A first response within this time does not shift the faults.
 
@@ -168,3 +168,85 @@ def until_recovered(
     if startup_timeout:
         schedule = AfterFirstResponse(schedule, startup_timeout, is_served)
     return UntilRecovered(clients(to_generator(ops)), schedule, timeout, observer)
+
+
+class ExtensibleTimeLimit(Struct, frozen=True):
+    """Ends at a time limit, unless a kind of request that used to be served is failing then.
+
+    Attributes:
+        pending: The kind of each client's pending request.
+        served: The kinds of request that were served at any time.
+        failing: Those of them whose latest request failed. During the extension this set only
+            shrinks, so that occasional failures do not keep the run going.
+    """
+
+    inner: Generator
+    limit: Nanos
+    max_extension: Nanos
+    classify: Callable[[Op], Hashable]
+    is_served: Callable[[Op], bool]
+    deadline: Nanos = -1
+    is_extended: bool = False
+    pending: Mapping[ProcessId, Hashable] = {}
+    served: frozenset[Hashable] = frozenset()
+    failing: frozenset[Hashable] = frozenset()
+
+    wants_events = True
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, or end once the limit or the extension is over."""
+        if self.deadline < 0:
+            return replace(self, deadline=ctx.time + self.limit).op(ctx)
+        if self.is_extended and (ctx.time >= self.deadline or not self.failing):
+            return None
+        if ctx.time >= self.deadline:
+            if self.pending:  # These requests may still fail.
+                return Pending(FOREVER), self
+            return replace(self, deadline=ctx.time + self.max_extension, is_extended=True).op(ctx)
+
+        step = self.inner.op(ctx)
+        if step is None:
+            return None
+        result, inner = step
+        if type(result) is Pending:
+            result = Pending(min(result.at, self.deadline))
+        return result, replace(self, inner=inner)
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        """Note the outcome of a request, and pass the event to the wrapped generator."""
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        pending = dict(self.pending)
+        served = self.served
+        failing = self.failing
+        if event.is_client and event.type == INVOKE:
+            pending[event.process] = self.classify(event)
+        elif event.process in pending:
+            kind = pending.pop(event.process)
+            if self.is_served(event):
+                served |= {kind}
+                failing -= {kind}
+            elif kind in served and not self.is_extended:
+                failing |= {kind}
+        return replace(self, inner=inner, pending=pending, served=served, failing=failing)
+
+
+def extensible_time_limit(
+    limit: Nanos,
+    max_extension: Nanos,
+    source: GeneratorLike,
+    *,
+    classify: Callable[[Op], Hashable],
+    is_served: Callable[[Op], bool] = _is_ok,
+) -> Generator:
+    """Emit ops for `limit`, and then until each kind that has begun to fail is served again.
+
+    A few failures at the end of a run do not show whether the system has stopped for good.
+
+    Args:
+        limit: The usual duration, in nanoseconds from the first poll.
+        max_extension: The longest additional time, in nanoseconds.
+        source: The operations.
+        classify: Returns the kind of an invocation, such as its name and node.
+        is_served: Returns whether a completion shows that the system works.
+    """
+    return ExtensibleTimeLimit(to_generator(source), limit, max_extension, classify, is_served)

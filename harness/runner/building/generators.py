@@ -11,11 +11,12 @@ from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.served import is_served
+from weaklink.harness.client.served import classify_operation, is_served
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.generator.recovery import extensible_time_limit
 from weaklink.harness.generator.work_limits import until_event_limit, until_outage
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
@@ -37,7 +38,8 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     Clients and faults run until the time limit. Then all faults are healed, and the final reads
     follow after the recovery time. If the `online` checker finds a violation, the run ends without
     final reads. After the faults, clients continue until the system has recovered, unless the plan
-    lists the operations of simulated state machines.
+    lists the operations of simulated state machines. Without faults, the clients of real processes
+    continue only if their last requests failed.
 
     With `max_events`, reaching that limit counts as reaching the time limit, and the final reads
     are abandoned if the system serves none of them.
@@ -69,6 +71,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         return stoppable(until_event_limit(stage) if max_events else stage)
 
     runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
+    placement = ClientPlacement(built.nodes, plan.concurrency)
     if plan.nemesis and (runs_processes or plan.ops is None):
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
@@ -81,7 +84,6 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         # Simulated runs must stay short, and their final reads examine the nodes and keys.
         is_brief = not runs_processes and final_reads is not None
         depth = SampleDepth.OPERATIONS if is_brief else _choose_sample_depth(plan)
-        placement = ClientPlacement(built.nodes, plan.concurrency)
         main = gen.until_recovered(
             stoppable(ops),
             nemesis,
@@ -91,6 +93,17 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
         )
         healing = []
+    elif runs_processes and plan.ops is None and not plan.has_custom_operations:
+        # Without a fault, nothing excuses the errors of custom operations, so they need no wait.
+        extensible = extensible_time_limit(
+            plan.time_limit,
+            recovery_limit + MIN_RECOVERY_TIME,
+            gen.clients(ops),
+            classify=lambda op: (classify_operation(op), placement.find_node(op)),
+            is_served=is_served,
+        )
+        main = main_phase(extensible)
+        healing = [gen.clients(gen.synchronize(None))]
     else:
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
         main = main_phase(gen.time_limit(plan.time_limit, both))

@@ -13,6 +13,7 @@ from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.generator.recovery import extensible_time_limit
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, fail, info, invoke, ok
 
 READ = invoke("read")
@@ -458,6 +459,28 @@ def test_fault_schedule_starts_when_the_system_serves(serves_at_s: float, fault_
     kill = next(op for op in history if op.f == "kill")
     assert 0 <= kill.time - fault_at_s * SECOND < 100 * MS
     assert history[-1].time >= kill.time + 900 * MS
+
+
+@pytest.mark.parametrize(
+    ("fails_from_ms", "fails_until_ms", "end_ms"),
+    [
+        pytest.param(500, 1500, 2000, id="earlier-failures"),
+        pytest.param(0, 99_000, 2000, id="never-served"),
+        pytest.param(1900, 3000, 3000, id="resumes"),
+        pytest.param(1900, 99_000, 7000, id="stops"),
+    ],
+)
+def test_time_limit_is_extended_only_while_the_last_requests_fail(
+    fails_from_ms: int, fails_until_ms: int, end_ms: int
+) -> None:
+    def respond(op: Op, rng: Random) -> Op:
+        is_unavailable = op.f == "write" and fails_from_ms * MS <= op.time < fails_until_ms * MS
+        return fail(op, "unavailable") if is_unavailable else ok(op, 1)
+
+    ops = gen.clients(gen.delay(10 * MS, gen.cycle([READ, WRITE])))
+    generator = extensible_time_limit(2 * SECOND, 5 * SECOND, ops, classify=lambda op: op.f)
+    history = run_generator(generator, respond=respond)
+    assert abs(history[-1].time - end_ms * MS) <= 100 * MS
 
 
 def test_idle_client_does_not_prolong_recovery() -> None:
