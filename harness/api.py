@@ -11,12 +11,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from weaklink.apps.simulation.api import Simulation
+from weaklink.apps.simulation.options import DEFAULT_START_TIME
 from weaklink.harness.base.durations import parse_timestamp
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import Cluster
-from weaklink.harness.drivers.process_sim.api import Simulation
-from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan, load_system
 from weaklink.harness.runner.building.plan_builder import BuiltPlan

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
+    from weaklink.apps.simulation.api import Simulation
     from weaklink.harness.cluster.client import Cluster
-    from weaklink.harness.drivers.process_sim.api import Simulation
     from weaklink.harness.store.run_result import RunResult
 
 

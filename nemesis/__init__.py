@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from weaklink.harness.base.plugins import LazyRegistry
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.nemesis import FAULT_ALIASES
 from weaklink.nemesis.options import FaultDefinition
 
@@ -20,9 +20,7 @@ if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a seco
 IMPORT_PATHS = {
     "partition": "weaklink.nemesis.network:partition_fault",
     "packet": "weaklink.nemesis.network:packet_fault",
-    "http": "weaklink.nemesis.http_requests:http_fault",
     "reset": "weaklink.nemesis.connection_reset:reset_fault",
-    "step": "weaklink.nemesis.steps:step_fault",
     "kill": "weaklink.nemesis.membership:kill_fault",
     "pause": "weaklink.nemesis.process:pause_fault",
     "restart": "weaklink.nemesis.rolling_restart:restart_fault",
@@ -43,4 +41,4 @@ IMPORT_PATHS = {
     "corrupt-file": "weaklink.nemesis.file_corruption:corrupt_file_fault",
 }
 IMPORT_PATHS |= {alias: IMPORT_PATHS[name] for alias, name in FAULT_ALIASES.items()}
-REGISTRY: LazyRegistry[Callable[[Any], FaultDefinition]] = LazyRegistry(IMPORT_PATHS)
+REGISTRY: ExtensionPoint[Callable[[Any], FaultDefinition]] = ExtensionPoint("FAULTS", IMPORT_PATHS)

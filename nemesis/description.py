@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import UNSET
 
+from weaklink.apps.intercept.step_fault import StepOptions
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.grudges import describe_grudge
 from weaklink.harness.contracts.nemesis import CLIENTS, QUORUM_SAFE, TRIGGER_NODE, resolve_count
@@ -17,7 +18,6 @@ from weaklink.harness.injection.triggers import ScheduleOptions, trigger_verb
 from weaklink.nemesis import clock, disk, membership, network, process, rolling_restart, target
 from weaklink.nemesis.leadership import TransferOptions
 from weaklink.nemesis.options import FaultOptions
-from weaklink.nemesis.steps import StepOptions
 
 _KEYWORDS = {
     "leader": "the leader",

@@ -35,7 +35,7 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "mongodb": "weaklink.systems.databases.mongodb:MongoSystem",
     "program": "weaklink.systems.services.program:ProgramSystem",
     "services": "weaklink.systems.services.system:ServicesSystem",
-    "compose": "weaklink.systems.compose.system:ComposeSystem",
+    "compose": "weaklink.apps.compose.system:ComposeSystem",
 }
 
 # The modules that define each system's seeded bugs, which the plan key `bug` selects.

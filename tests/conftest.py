@@ -105,7 +105,10 @@ def require_remedies() -> Iterator[None]:
 
     @functools.wraps(create)
     def create_checked(finding: Finding, data: dict[str, Any] | None = None) -> CheckResult:
-        is_built_in = sys._getframe(1).f_globals["__name__"].startswith("weaklink.checker.")
+        caller = sys._getframe(1).f_globals["__name__"]
+        is_built_in = (
+            caller.startswith("weaklink.") and ".checker" in caller and ".harness." not in caller
+        )
         if is_built_in and not finding.remedy:
             pytest.fail(f"no remedy for {finding!r}")
         return create(finding, data)

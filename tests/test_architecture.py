@@ -17,13 +17,12 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.support.paths import ROOT, list_tracked_files
+from tests.support.paths import PACKAGES, ROOT, list_source_files, list_tracked_files
 from tests.support.text_matching import find_matches_on_own_text
 from weaklink.harness.base.kernels import KERNEL_MODULES
 from weaklink.harness.base.project_imports import RESERVED_MODULES
 
-PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
-FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+FILES = list_source_files()
 IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing", "signal", "time"}
 # The only modules and packages that may use clocks, sockets, threads and processes.
 IO_BOUNDARY = (
@@ -43,11 +42,16 @@ IO_BOUNDARY = (
     "weaklink.harness.client.service_connection",
     "weaklink.harness.client.sql_session",
     "weaklink.harness.client.text_protocol",
+    "weaklink.apps.intercept.bypass_monitor",
+    "weaklink.apps.intercept.certificates",
+    "weaklink.apps.intercept.relay_interception",
+    "weaklink.apps.intercept.unix_sockets",
+    "weaklink.apps.services.stubs",
     "weaklink.harness.cluster",
     "weaklink.harness.drivers.live",
-    "weaklink.harness.drivers.process_sim",
+    "weaklink.apps.simulation",
     "weaklink.harness.history.recorder",
-    "weaklink.harness.runner.applications.compose_trial",
+    "weaklink.apps.compose.compose_trial",
     "weaklink.harness.runner.executors.dask_executor",
     "weaklink.harness.runner.plans.demos",
     "weaklink.harness.runner.executors.descendants",
@@ -62,36 +66,36 @@ IO_BOUNDARY = (
     "weaklink.harness.runner.publishing.web_browser",
     "weaklink.harness.search.campaign",
     "weaklink.harness.search.mutate",
-    "weaklink.harness.scenario.browser_prompt",
-    "weaklink.harness.scenario.command",
-    "weaklink.harness.scenario.command_engine",
-    "weaklink.harness.scenario.command_network",
-    "weaklink.harness.scenario.container_command",
-    "weaklink.harness.scenario.gate",
-    "weaklink.harness.scenario.gate_exchange",
-    "weaklink.harness.scenario.gate_queue",
-    "weaklink.harness.scenario.interactive",
-    "weaklink.harness.scenario.operations",
-    "weaklink.harness.scenario.stores.observer",
-    "weaklink.harness.scenario.stores.uncompared",
-    "weaklink.harness.scenario.cases",
-    "weaklink.harness.scenario.probes",
-    "weaklink.harness.scenario.recording",
-    "weaklink.harness.scenario.saved_request",
-    "weaklink.harness.scenario.session",
-    "weaklink.harness.scenario.step_faults",
-    "weaklink.harness.scenario.watcher",
+    "weaklink.apps.sweep.scenario.browser_prompt",
+    "weaklink.apps.sweep.scenario.command",
+    "weaklink.apps.sweep.scenario.command_engine",
+    "weaklink.apps.sweep.scenario.command_network",
+    "weaklink.apps.sweep.scenario.container_command",
+    "weaklink.apps.sweep.scenario.gate",
+    "weaklink.apps.sweep.scenario.gate_exchange",
+    "weaklink.apps.sweep.scenario.gate_queue",
+    "weaklink.apps.sweep.scenario.interactive",
+    "weaklink.apps.sweep.scenario.operations",
+    "weaklink.apps.sweep.scenario.stores.observer",
+    "weaklink.apps.sweep.scenario.stores.uncompared",
+    "weaklink.apps.sweep.scenario.cases",
+    "weaklink.apps.sweep.scenario.probes",
+    "weaklink.apps.sweep.scenario.recording",
+    "weaklink.apps.sweep.scenario.saved_request",
+    "weaklink.apps.sweep.scenario.session",
+    "weaklink.apps.sweep.scenario.step_faults",
+    "weaklink.apps.sweep.scenario.watcher",
     "weaklink.harness.search.shrink",
-    "weaklink.harness.sweep.admission",
-    "weaklink.harness.sweep.progress",
-    "weaklink.harness.sweep.search",
-    "weaklink.systems.compose",
+    "weaklink.apps.sweep.admission",
+    "weaklink.apps.sweep.progress",
+    "weaklink.apps.sweep.search",
+    "weaklink.apps.compose",
     "weaklink.systems.databases",
     "weaklink.systems.services",
-    "weaklink.workloads.application.login",
-    "weaklink.workloads.application.operations",
-    "weaklink.workloads.application.poller",
-    "weaklink.workloads.application.users",
+    "weaklink.apps.services.workload.login",
+    "weaklink.apps.services.workload.operations",
+    "weaklink.apps.services.workload.poller",
+    "weaklink.apps.services.workload.users",
 )
 
 
@@ -158,8 +162,8 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
         ("weaklink.systems.zookeeper", "weaklink.systems.raft"),
         ("weaklink.systems.craq.system", "weaklink.systems.zookeeper"),
         ("weaklink.systems.craq.zookeeper_coordination", "weaklink.systems.zookeeper"),
-        ("weaklink.systems.compose", "weaklink.systems.services"),
-        ("weaklink.systems.compose", "weaklink.systems.databases"),
+        ("weaklink.apps.compose", "weaklink.systems.services"),
+        ("weaklink.apps.compose", "weaklink.systems.databases"),
         ("weaklink.systems.services", "weaklink.systems.databases"),
     ]
     systems = import_graph().find_descendants("weaklink.systems")
@@ -320,11 +324,11 @@ EXTERNAL_PHRASES = {
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
     ("harness/store/error_findings.py", "runtime error"),  # Go.
-    ("harness/drivers/live/containers/project.py", "already exists"),  # containerd.
+    ("apps/compose/containers/project.py", "already exists"),  # containerd.
     ("harness/client/sql_session.py", "is not available"),  # PostgreSQL, about an extension.
-    ("harness/protocols/sql.py", "repeatable read"),  # An SQL statement of a service.
-    ("systems/compose/loader.py", "not found"),  # Compose, about an env file.
-    ("harness/drivers/process_sim/host.py", "most recent"),  # A stack dump from Python.
+    ("apps/intercept/protocols/sql.py", "repeatable read"),  # An SQL statement of a service.
+    ("apps/compose/loader.py", "not found"),  # Compose, about an env file.
+    ("apps/simulation/host.py", "most recent"),  # A stack dump from Python.
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),
     ("harness/report/attribution.py", "out of memory"),

@@ -18,7 +18,7 @@ from weaklink.harness.contracts.nemesis import CUSTOM_FAULT
 from weaklink.harness.runner.building.build import is_runnable, load_plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.nemesis import IMPORT_PATHS
+from weaklink.nemesis import REGISTRY
 
 
 def read_code_blocks(heading: str) -> list[str]:
@@ -47,7 +47,7 @@ def test_fault_needs_only_a_module_and_a_registration(monkeypatch: pytest.Monkey
     source, registration, test = read_code_blocks("Adding a fault")
     install_module(source, monkeypatch)
     name, import_path = re.findall(r'"(.+?)"', registration)
-    monkeypatch.setitem(IMPORT_PATHS, name, import_path)
+    monkeypatch.setitem(REGISTRY.import_paths, name, import_path)
 
     run_printed_test(test)
     plan = load_plan({"system": "raft", "workload": "register", "nemesis": [{"fault": name}]})

@@ -7,19 +7,16 @@ from importlib import import_module
 
 import pytest
 
-from tests.support.paths import ROOT
-
-PACKAGES = ("checker", "harness", "nemesis", "systems", "workloads")
+from tests.support.paths import ROOT, list_source_files
 
 
 def list_modules_with_examples() -> list[str]:
     modules = []
-    for package in PACKAGES:
-        for path in sorted((ROOT / package).rglob("*.py")):
-            # Importing the simulator's guest code would patch this interpreter.
-            if b">>> " in path.read_bytes() and "weaklink_guest" not in path.parts:
-                name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-                modules.append(f"weaklink.{name.removesuffix('.__init__')}")
+    for path in list_source_files():
+        # Importing the simulator's guest code would patch this interpreter.
+        if b">>> " in path.read_bytes() and "weaklink_guest" not in path.parts:
+            name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+            modules.append(f"weaklink.{name.removesuffix('.__init__')}")
     return modules
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.plugins import LazyRegistry
 from weaklink.harness.contracts.workload import Workload
 
@@ -54,10 +55,6 @@ _PROGRAM = {
     "bank": "external_program:build_bank_workload",
     "lock": "external_program:build_lock_workload",
 }
-_CUSTOM = {
-    "operations": "application.generator:build_custom_workload",
-    "command": "application.command:build_command_workload",
-}
 _MAELSTROM = {
     "broadcast": "maelstrom:build_broadcast_workload",
     "echo": "maelstrom:build_echo_workload",
@@ -77,14 +74,18 @@ def _make_registry(factories: Mapping[str, str]) -> LazyRegistry[Callable[..., W
 
 
 REGISTRY = _make_registry(_GENERAL)
+_PROGRAM_WORKLOADS = _make_registry(_GENERAL | _PROGRAM)
+_SERVICE_WORKLOADS: ExtensionPoint[Callable[..., Workload]] = ExtensionPoint(
+    "WORKLOADS", _PROGRAM_WORKLOADS.import_paths
+)
 
 # Systems with a separate set of workloads, which replaces `REGISTRY`. User-defined programs have no
 # znodes, so for them `queue`, `counter` and `lock` are generic workloads, not ZooKeeper recipes.
 WORKLOADS_BY_SYSTEM = {
     "maelstrom": _make_registry(_MAELSTROM),
-    "program": _make_registry(_GENERAL | _PROGRAM),
-    "services": _make_registry(_GENERAL | _PROGRAM | _CUSTOM),
-    "compose": _make_registry(_GENERAL | _PROGRAM | _CUSTOM),
+    "program": _PROGRAM_WORKLOADS,
+    "services": _SERVICE_WORKLOADS,
+    "compose": _SERVICE_WORKLOADS,
 }
 
 # The module that defines each workload's seeded bugs, which a plan selects with `bug`. Only the

@@ -32,7 +32,7 @@ def start_recording(interception: Any, on_report: Callable[[object], object]) ->
         interception.track_steps(steps.StepTracking({}), on_report)
         interception.start_counting_steps()
     else:
-        importlib.import_module("weaklink.harness.injection.interceptor")  # Before it is timed.
+        importlib.import_module("weaklink.apps.intercept.interceptor")  # Before it is timed.
         interception.open({}, on_report, tracks_code=False)
         interception.start_recording([])
 
@@ -44,7 +44,7 @@ def feed_baseline(interception: Any, chunks: list[tuple[bool, bytes]]) -> None:
 
 
 def feed_current(interception: Any, chunks: list[tuple[bool, bytes]]) -> None:
-    from weaklink.harness.injection.interceptor import Interceptor
+    from weaklink.apps.intercept.interceptor import Interceptor
 
     port: Any = SimpleNamespace(forward=id, random=random)
     interceptor = Interceptor(LINK, interception._tracker, port)

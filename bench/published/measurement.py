@@ -18,7 +18,7 @@ from typing import TextIO
 import psutil
 from msgspec import Struct
 
-from weaklink.harness.cli.commands.sweep import FINDING_PREFIX
+from weaklink.apps.cli.sweep import FINDING_PREFIX
 
 POLL_INTERVAL_S = 0.2
 STOP_TIMEOUT_S = 60

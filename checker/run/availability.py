@@ -499,7 +499,7 @@ def _explain_hang(found: Disruption, watched: Nanos) -> Finding:
 def _describe_silence(history: History) -> str:
     if not any(history.observations(AFFECTED_REQUEST_F)):
         return ""
-    from weaklink.harness.contracts.request_faults import find_affected_requests
+    from weaklink.apps.intercept.request_faults import find_affected_requests
 
     affected = find_affected_requests(history.ops)
     times = [request.time for request in affected if request.effect is StepEffect.SILENCE]

@@ -26,7 +26,7 @@ from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.request_faults import BrokenConnection
+    from weaklink.apps.intercept.request_faults import BrokenConnection
 
 
 INSTALLED = "installed"
@@ -128,7 +128,7 @@ class FaultsAppliedChecker:
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         if "step" not in self._expected_kinds:
             return CheckResult(Verdict.VALID, None, data)
-        from weaklink.harness.contracts.request_faults import find_open_broken_connections
+        from weaklink.apps.intercept.request_faults import find_open_broken_connections
 
         kept = find_open_broken_connections(history.ops)
         return CheckResult(Verdict.VALID, None, data, gaps=tuple(map(_make_connection_gap, kept)))

@@ -15,7 +15,7 @@ import weaklink
 # Section title -> prefixes of the modules that define its names. The first match applies.
 SECTIONS = {
     "Running plans and simulations": ("harness.api", "harness.cluster"),
-    "Searches": ("harness.search", "harness.report.sweep_report"),
+    "Searches": ("harness.search", "apps.sweep.report.sweep_report"),
     "Histories": ("harness.history", "harness.store"),
     "Models": ("checker.models",),
     "Checkers": ("checker", "harness.contracts.checker", "harness.contracts.findings"),

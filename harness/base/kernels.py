@@ -39,7 +39,7 @@ KERNEL_MODULES = (  # The slowest to compile come first.
     "weaklink.checker.linearizability.monitors.register_zones",
     "weaklink.checker.linearizability.search.native.depth_first_kernel",
     "weaklink.harness.history.formats.cell_kernels",
-    "weaklink.harness.protocols.postgres_kernels",
+    "weaklink.apps.intercept.protocols.postgres_kernels",
 )
 # Cython generates this module. It has the support code that each kernel would otherwise repeat.
 SHARED_MODULE = "weaklink.harness.base.cython_shared"

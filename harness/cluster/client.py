@@ -17,6 +17,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.services.stubs.calls import StubCalls, SupportsStubCalls
 from weaklink.harness.base.durations import MS, SECOND, format_duration, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -35,7 +36,6 @@ from weaklink.harness.contracts.external_system import ExternalSystem, SupportsC
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
-from weaklink.harness.contracts.stub_calls import StubCalls, SupportsStubCalls
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
@@ -299,7 +299,7 @@ class Cluster(FaultInjector):
             FaultError: If a name or option is invalid, or the cluster cannot intercept requests.
         """
         __tracebackhide__ = True
-        from weaklink.nemesis.http_requests import HttpFaultOptions, build_request_action
+        from weaklink.apps.intercept.http_fault import HttpFaultOptions, build_request_action
 
         arguments = [*sides, *(f"{name}={value}" for name, value in options.items())]
         description = describe_call("http_fault", arguments)
@@ -350,8 +350,8 @@ class Cluster(FaultInjector):
             FaultError: If a name or option is invalid, or the cluster cannot inject the fault.
         """
         __tracebackhide__ = True
+        from weaklink.apps.intercept.step_fault import StepOptions
         from weaklink.nemesis.fault_report import sum_evidence
-        from weaklink.nemesis.steps import StepOptions
 
         step = {"sender": sender, "receiver": receiver, "request": request, "effect": effect}
         try:

@@ -51,7 +51,7 @@ def serve(control: Connection, test_pid: int) -> None:
         threading.Thread(target=gateway.loop.run_forever, daemon=True).start()
         setup = replace(setup, addresses=gateway.addresses)
         if setup.plan.driver is DriverMode.SIM:
-            from weaklink.harness.cluster.simulated import simulate_cluster
+            from weaklink.apps.simulation.cluster import simulate_cluster
 
             simulate_cluster(setup, inbox, gateway.post)
             return

@@ -7,6 +7,9 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from weaklink.apps.intercept.traffic import TrafficFlow
+from weaklink.apps.services.stubs.calls import StubCall
+from weaklink.apps.sweep.scenario.step_faults import ArmedStepFault
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -46,9 +49,7 @@ from weaklink.harness.contracts.nemesis import (
     has_request_faults,
 )
 from weaklink.harness.contracts.steps import StepFault
-from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.contracts.system import System
-from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
@@ -58,7 +59,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner.building import components
-from weaklink.harness.scenario.step_faults import ArmedStepFault
 
 # A node's connections close slightly before the kernel reports its exit.
 EXIT_NOTICE_DELAY_S = 0.05

@@ -139,7 +139,7 @@ def _quote_literal(finds: PlanNode) -> str | None:
 
     Returns a deprecation warning, or None if the value is unchanged.
     """
-    from weaklink.harness.properties.syntax import find_similar_keyword
+    from weaklink.apps.services.properties.syntax import find_similar_keyword
 
     is_mapping = isinstance(finds.value, dict)
     is_range = is_mapping and finds.value and finds.value.keys() <= _BOUNDS.keys()
@@ -155,8 +155,8 @@ def _expect_each(query: PlanNode) -> str | None:
     The query is left unchanged if its request also contains a placeholder such as `{order.id}`.
     Returns a deprecation warning, or None if nothing was changed.
     """
+    from weaklink.apps.services.properties.syntax import FIELD_REFERENCE
     from weaklink.harness.client.op_templates import COUNT_FIELD
-    from weaklink.harness.properties.syntax import FIELD_REFERENCE
 
     expect = query.child("expect")
     if expect is None or not isinstance(expect.value, str):

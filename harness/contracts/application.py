@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol
 
+from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -12,7 +13,6 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     ObservationCallback,
 )
-from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 

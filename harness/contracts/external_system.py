@@ -40,7 +40,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.containers import ContainerProject
+    from weaklink.apps.compose.container_spec import ContainerProject
 
 
 TIMEOUT_TIMER = "limit"  # The only timer that `GatewayClient` sets.

@@ -189,8 +189,8 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - "role": a node's role and epoch, such as `["leader", 3]`.
     - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
     - `PROPERTY_F`: an evaluation of a property, in the format of docs/reference/properties.md.
-    - `DECLARATIONS_F`: see harness/properties/python_declarations.py.
-    - `STUB_CALL_F`: a request to a stub service; see harness/contracts/stub_calls.py.
+    - `DECLARATIONS_F`: see apps/services/properties/python_declarations.py.
+    - `STUB_CALL_F`: a request to a stub service; see apps/services/stubs/calls.py.
     - `EVENT_LIMIT_F`: the number of events that the simulator has handled. Generators see it.
     - "logged" and "assertion": see harness/runner/monitoring/log_monitor.py.
 

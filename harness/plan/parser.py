@@ -163,7 +163,7 @@ def parse_plan(
 
     replaced = None
     if command:
-        from weaklink.harness.plan import command_workload
+        from weaklink.apps.sweep import command_workload
 
         replaced = command_workload.replace_workload(tree, command)
     deprecations = _apply_overrides_and_renames(tree, overrides, environ, issues)

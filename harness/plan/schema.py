@@ -36,7 +36,7 @@ from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.scenarios import SessionSpec
+    from weaklink.apps.sweep.session_spec import SessionSpec
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
@@ -215,7 +215,7 @@ def _parse_log_pattern(text: str) -> str:
 
 
 def _decode_session(text: str) -> SessionSpec:
-    from weaklink.harness.contracts.scenarios import SessionSpec
+    from weaklink.apps.sweep.session_spec import SessionSpec
 
     try:
         return json.decode(text, type=SessionSpec)
@@ -503,7 +503,7 @@ class Plan(PlanDocument):
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
         debug: A node, and the time at which to stop it for a debugger.
-        is_smoke: Whether this is a smoke run; see harness/runner/applications/smoke.py.
+        is_smoke: Whether this is a smoke run; see apps/services/building/smoke.py.
     """
 
     path: Path | None = None

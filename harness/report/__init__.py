@@ -11,13 +11,13 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 
 if TYPE_CHECKING:
+    from weaklink.apps.services.report.sequence_format import ItemSequence
     from weaklink.harness.analysis.fault_intervals import FaultInterval
     from weaklink.harness.contracts.checker import Anomaly, CheckResult
     from weaklink.harness.contracts.server_settings import DatabaseSettings
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
-    from weaklink.harness.report.sequence_format import ItemSequence
     from weaklink.harness.store.job_status import JobStatus
     from weaklink.harness.store.replay_result import ReplayResult
     from weaklink.harness.store.run_result import CheckOutcome
@@ -160,8 +160,8 @@ def _write_sequence(
     has_step_fault = any(fault.name == "step" for fault in plan.nemesis)
     if not (has_item or has_step_fault):
         return
-    from weaklink.harness.report.item_sequence import follow_affected_item, follow_step_fault
-    from weaklink.harness.report.plots.sequence import plot_item_sequence
+    from weaklink.apps.services.report.item_sequence import follow_affected_item, follow_step_fault
+    from weaklink.apps.services.report.sequence_plot import plot_item_sequence
     from weaklink.harness.store.node_logs import read_all_logs
 
     entries = [entry for entry in plan.properties if entry.get("name") == check]

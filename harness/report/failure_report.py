@@ -16,6 +16,7 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.services.report.sequence_format import ItemSequence
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
     FaultInterval,
@@ -59,7 +60,6 @@ from weaklink.harness.report.plots.swimlanes import (
     select_counterexample_ops,
 )
 from weaklink.harness.report.proof_text import format_op_label
-from weaklink.harness.report.sequence_format import ItemSequence
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
     describe_seeded_bugs,
@@ -313,7 +313,7 @@ def write_failure_report(
 
 
 def _describe_sweep_case(plan: Plan, history: History) -> str:
-    from weaklink.harness.report.case_view import describe_case, find_only_case
+    from weaklink.apps.sweep.report.case_view import describe_case, find_only_case
 
     case = find_only_case(plan, history)
     return describe_case(case) if case else ""

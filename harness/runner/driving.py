@@ -261,7 +261,7 @@ def _create_health_check(test: build.RunnableTest) -> OperationHealthCheck | Non
     config = test.driver_config
     if not isinstance(config.system, ExternalSystem) or config.session:
         return None
-    from weaklink.checker.run.evidence import EvidenceChecker
+    from weaklink.apps.services.checkers.evidence import EvidenceChecker
 
     evidence = test.checkers.get(EVIDENCE_CHECK)
     required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None

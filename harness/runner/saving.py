@@ -148,7 +148,7 @@ class RunSaver:
 def _has_failed_command(plan: Plan, outcome: RunResult) -> bool:
     if not plan.has_command:
         return False
-    from weaklink.harness.runner.applications.observations import has_failed_script
+    from weaklink.apps.sweep.observations import has_failed_script
 
     return has_failed_script(outcome)
 

@@ -8,18 +8,18 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.effects.reference import mask_ids
-from weaklink.harness.base.options import OneOrMany, Options
-from weaklink.harness.contracts.effects import (
+from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Deviation,
     DeviationKind,
     Difference,
     EffectOutcome,
 )
-from weaklink.harness.contracts.scenarios import SweepFinding
+from weaklink.apps.sweep.effects.reference import mask_ids
+from weaklink.apps.sweep.scenario.traces import generalize_labels
+from weaklink.apps.sweep.session_spec import SweepFinding
+from weaklink.harness.base.options import OneOrMany, Options
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.scenario.traces import generalize_labels
 
 Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
 SweepDepth = Annotated[int, Meta(ge=1, le=2)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
+from weaklink.apps.services.building.checkers import list_declared_operations
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import FindingCode
@@ -13,7 +14,6 @@ from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import OK
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.applications.checkers import list_declared_operations
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.store.run_result import RunResult

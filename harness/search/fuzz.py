@@ -8,6 +8,7 @@ from itertools import combinations, count
 
 from msgspec.structs import replace
 
+from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, WeaklinkError
@@ -46,7 +47,6 @@ from weaklink.harness.search.random_plans import (
     select_base_plans,
 )
 from weaklink.harness.search.random_plans.fault_schedules import get_excluded_faults
-from weaklink.harness.search.sweep_cases import make_recording_plan
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
 

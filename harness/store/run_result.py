@@ -38,8 +38,8 @@ from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.scenarios import ScenarioRecord
-    from weaklink.harness.contracts.traffic import UndecodedTraffic
+    from weaklink.apps.intercept.traffic import UndecodedTraffic
+    from weaklink.apps.sweep.session_spec import ScenarioRecord
     from weaklink.harness.plan.schema import Plan
 else:  # msgspec resolves all annotations of a RunResult, but fields of these types are never saved.
     ScenarioRecord = Any

@@ -20,6 +20,25 @@ TYPE_CHECKING = False  # Importing `typing` would slow down the helper processes
 if TYPE_CHECKING:
     from typing import Any
 
+    from weaklink.apps.services.workload.users.api import (
+        Indeterminate as Indeterminate,
+        Rejected as Rejected,
+        User as User,
+        always as always,
+        eventually as eventually,
+        operation as operation,
+    )
+    from weaklink.apps.services.workload.users.json_values import OperationRecord as OperationRecord
+    from weaklink.apps.services.workload.users.property_run import PropertyRun as PropertyRun
+    from weaklink.apps.sweep.api import sweep as sweep
+    from weaklink.apps.sweep.events import (
+        CaseFinished as CaseFinished,
+        FindingsConfirmed as FindingsConfirmed,
+        StepsRecorded as StepsRecorded,
+        SweepProgress as SweepProgress,
+    )
+    from weaklink.apps.sweep.report.sweep_report import CaseReport as CaseReport
+    from weaklink.apps.sweep.result import SweepResult as SweepResult
     from weaklink.checker.api import check as check
     from weaklink.checker.bounded_staleness import (
         BoundedStalenessChecker as BoundedStalenessChecker,
@@ -156,7 +175,6 @@ if TYPE_CHECKING:
         ok as ok,
     )
     from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
-    from weaklink.harness.report.sweep_report import CaseReport as CaseReport
     from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
     from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
     from weaklink.harness.search.events import (
@@ -171,24 +189,6 @@ if TYPE_CHECKING:
     )
     from weaklink.harness.search.failures import FailedRuns as FailedRuns
     from weaklink.harness.store.history_loader import load as load
-    from weaklink.harness.sweep.api import sweep as sweep
-    from weaklink.harness.sweep.events import (
-        CaseFinished as CaseFinished,
-        FindingsConfirmed as FindingsConfirmed,
-        StepsRecorded as StepsRecorded,
-        SweepProgress as SweepProgress,
-    )
-    from weaklink.harness.sweep.result import SweepResult as SweepResult
-    from weaklink.workloads.application.users.api import (
-        Indeterminate as Indeterminate,
-        Rejected as Rejected,
-        User as User,
-        always as always,
-        eventually as eventually,
-        operation as operation,
-    )
-    from weaklink.workloads.application.users.json_values import OperationRecord as OperationRecord
-    from weaklink.workloads.application.users.property_run import PropertyRun as PropertyRun
 
 _HOMES = {
     "checker.api": "check",
@@ -233,19 +233,19 @@ _HOMES = {
     "harness.history.history": "History dump_jsonl",
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",
-    "harness.report.sweep_report": "CaseReport",
+    "apps.sweep.report.sweep_report": "CaseReport",
     "harness.search.api": "chaos fuzz",
-    "harness.sweep.api": "sweep",
+    "apps.sweep.api": "sweep",
     "harness.search.campaign_result": "CampaignResult",
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"
     " SearchEvent SearchFinished SearchNotice ShrinkStarted",
     "harness.search.failures": "FailedRuns",
-    "harness.sweep.events": "CaseFinished FindingsConfirmed StepsRecorded SweepProgress",
-    "harness.sweep.result": "SweepResult",
+    "apps.sweep.events": "CaseFinished FindingsConfirmed StepsRecorded SweepProgress",
+    "apps.sweep.result": "SweepResult",
     "harness.store.history_loader": "load",
-    "workloads.application.users.api": "Indeterminate Rejected User always eventually operation",
-    "workloads.application.users.json_values": "OperationRecord",
-    "workloads.application.users.property_run": "PropertyRun",
+    "apps.services.workload.users.api": "Indeterminate Rejected User always eventually operation",
+    "apps.services.workload.users.json_values": "OperationRecord",
+    "apps.services.workload.users.property_run": "PropertyRun",
 }
 _HOME = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME)

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
@@ -45,7 +46,6 @@ from weaklink.systems.services.placeholders import (
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.service_options import OneshotRequest
 from weaklink.systems.services.setup_request import send_setup_request
-from weaklink.systems.services.stub import StubSystem
 
 _DATABASE_PROTOCOLS = {
     **dict.fromkeys(("postgres", "patroni", "mariadb", "galera"), RequestKind.SQL),

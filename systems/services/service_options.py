@@ -8,15 +8,16 @@ from typing import Annotated, Any, Literal, get_args, get_type_hints
 
 from msgspec import Meta, field
 
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.options import OneOrMany, OptionError, Options, Period
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.contracts.stub_calls import (
+from weaklink.apps.services.stubs.calls import (
     HTTP_STUB_PORTS,
     SMTP_STUB_PORTS,
     StubTls,
     is_stub_host,
 )
+from weaklink.apps.services.stubs.options import RouteName, StubRoute
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.options import OneOrMany, OptionError, Options, Period
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.databases.database_options import (
@@ -31,7 +32,6 @@ from weaklink.systems.databases.database_options import (
     ZooKeeperServiceOptions,
 )
 from weaklink.systems.services.program_options import ProgramOptions
-from weaklink.systems.services.stub_options import RouteName, StubRoute
 
 # A name cannot end in a digit, because its nodes are numbered: api1, api2.
 ServiceName = Annotated[

@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import fields, replace
 
+from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import (
     OptionCode,
@@ -40,7 +41,6 @@ from weaklink.systems.services.service_options import (
     ServicesOptions,
     StubService,
 )
-from weaklink.systems.services.stub import StubSystem
 
 # Names that are already used as placeholders or fault targets.
 RESERVED_NAMES = frozenset(

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from tests.conformance.echo_program import NODE_SCRIPT, EchoProgram, EchoProgramClient
 from weaklink import plugin
+from weaklink.apps.compose.container_spec import ContainerProject, ContainerSpec, NetworkIdentity
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.containers import ContainerProject, ContainerSpec, NetworkIdentity
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, FillDisk, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live.driver import LiveDriver

@@ -12,9 +12,9 @@ import pytest
 from tests.conformance import echo_containers
 from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
 from tests.support.paths import ROOT
+from weaklink.apps.simulation.driver import ProcessSimDriver
 from weaklink.harness.contracts.nemesis import ALL_ACTIONS
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.testing.driver_conformance import (
     CONFORMANCE_CHECKS,

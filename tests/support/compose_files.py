@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
+from weaklink.apps.compose.container_spec import ObservedService
+from weaklink.apps.compose.containers.compose_command import find_compose
+from weaklink.apps.compose.options import ComposeOptions
+from weaklink.apps.compose.servers import find_endpoint
+from weaklink.apps.compose.system import ComposeSystem
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.containers import ObservedService
-from weaklink.harness.drivers.live.containers.compose_command import find_compose
 from weaklink.harness.plan.schema import Plan
-from weaklink.systems.compose.options import ComposeOptions
-from weaklink.systems.compose.servers import find_endpoint
-from weaklink.systems.compose.system import ComposeSystem
 
 
 def require_compose() -> None:

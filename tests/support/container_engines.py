@@ -49,8 +49,8 @@ from tests.support.container_engine_main import (
     switch_user_command,
 )
 from tests.support.paths import ROOT
+from weaklink.apps.compose.containers.compose_command import find_compose
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.drivers.live.containers.compose_command import find_compose
 
 if TYPE_CHECKING:
     import docker

@@ -11,8 +11,8 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from weaklink.harness.protocols.connection import DecodedConnection
-from weaklink.harness.protocols.decoder import Request, SharedTable
+from weaklink.apps.intercept.protocols.connection import DecodedConnection
+from weaklink.apps.intercept.protocols.decoder import Request, SharedTable
 
 RECORDINGS = Path(__file__).parents[1] / "data" / "conversations"  # PROTOCOL/CLIENT.jsonl
 Chunk = tuple[bool, bytes]  # Whether the client sent it, and the data.

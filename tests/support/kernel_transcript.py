@@ -10,6 +10,7 @@ from tests.support.generators.registers import STALE_READ, Shape, generate_regis
 from tests.support.history_files import GENERATORS, describe_loaded, load_text
 from tests.support.oracles import isolation_levels
 from tests.support.oracles.linearizability import SmallHistoryGenerator
+from weaklink.apps.intercept.protocols.postgres_kernels import skip_rows
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.monitors import register
@@ -27,7 +28,6 @@ from weaklink.checker.models.register import CasRegisterModel
 from weaklink.checker.transactions.isolation_levels import LEVELS
 from weaklink.checker.transactions.solver import check_level
 from weaklink.harness.history.history import History
-from weaklink.harness.protocols.postgres_kernels import skip_rows
 
 WORK_LIMIT = 300  # for each frontier search
 

@@ -11,6 +11,18 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 NON_LINUX = ROOT / "tests/support/non_linux"  # In PYTHONPATH, it imitates a client without Linux.
 DATA = ROOT / "tests" / "data"
+CORE_PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
+PACKAGES = (*CORE_PACKAGES, *(path.parent.name for path in ROOT.glob("*/registrations.py")))
+
+
+def list_source_files() -> list[Path]:
+    """Return the Python files of the package `weaklink`, including those of optional packages."""
+    return sorted(
+        path
+        for package in PACKAGES
+        for path in (ROOT / package).rglob("*.py")
+        if path.relative_to(ROOT / package).parts[0] not in ("bench", "docs", "plans", "tests")
+    )
 
 
 def bundled_system_plans(pattern: str = "*.yaml") -> list[Path]:

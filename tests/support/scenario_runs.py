@@ -13,15 +13,15 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from weaklink.apps.services.properties.python_declarations import PythonDeclarations
+from weaklink.apps.sweep.scenario.clients import open_scenario
+from weaklink.apps.sweep.scenario.ports import ScenarioClient, ScriptExecution
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.scenario.clients import open_scenario
-from weaklink.harness.scenario.ports import ScenarioClient, ScriptExecution
 
 GATE_APP = [sys.executable, str(Path(__file__).with_name("gate_app.py")), "{client}"]
 SessionBody = Callable[[ScenarioClient], Awaitable[Any]]

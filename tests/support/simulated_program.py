@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.apps.simulation.simulator import ProcessSimulator
 
 
 def run_on_simulated_host(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.effects import (
+from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Deviation,
     DeviationKind,
@@ -10,13 +10,13 @@ from weaklink.harness.contracts.effects import (
     EffectOutcome,
     TableKey,
 )
-from weaklink.harness.contracts.scenarios import RequestId
+from weaklink.apps.sweep.findings import group_findings
+from weaklink.apps.sweep.report.sweep_report import SweepReport
+from weaklink.apps.sweep.result import CaseResult, report_case
+from weaklink.apps.sweep.session_spec import RequestId
+from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepStatus
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
-from weaklink.harness.report.sweep_report import SweepReport
 from weaklink.harness.search.acceptance import AcceptedFindings
-from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepStatus
-from weaklink.harness.sweep.findings import group_findings
-from weaklink.harness.sweep.result import CaseResult, report_case
 
 REQUEST = RequestId("order", "POST /orders")
 

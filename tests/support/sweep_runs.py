@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import weaklink
-from weaklink.harness.sweep import progress, search
+from weaklink.apps.sweep import progress, search
 
 
 @contextmanager

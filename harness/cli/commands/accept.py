@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from weaklink.apps.sweep.accept import FindingSelection, update_accepted_file
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.sweep.accept import FindingSelection, update_accepted_file
 
 
 def accept_findings(

@@ -166,14 +166,14 @@ def sweep(
     restores it, sends that request again with one fault, and compares the effects on the databases
     and stubs. The plan's properties are checked, and its faults are ignored.
     """
+    from weaklink.apps.cli.sweep import run_sweep
+    from weaklink.apps.sweep.options import SweepOptions
+    from weaklink.apps.sweep.selection import CaseSelection
     from weaklink.harness.base.durations import parse_duration_option
-    from weaklink.harness.cli.commands.sweep import run_sweep
     from weaklink.harness.cli.terminal import answer_or_prompt
     from weaklink.harness.runner.executors.execution import ExecutorConfig
     from weaklink.harness.runner.plans.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
-    from weaklink.harness.sweep.options import SweepOptions
-    from weaklink.harness.sweep.selection import CaseSelection
 
     options = CampaignOptions(
         PlanOverrides(
@@ -246,8 +246,8 @@ def accept(
     shop.accepted.yaml, which you should commit. Entries that have become obsolete are removed.
     Without --reason, nothing is added.
     """
+    from weaklink.apps.sweep.accept import FindingSelection
     from weaklink.harness.cli.commands.accept import accept_findings
-    from weaklink.harness.sweep.accept import FindingSelection
 
     return accept_findings(plan, results_dir, reason, FindingSelection(request, outcome, signature))
 

@@ -59,7 +59,7 @@ def init(
     {peers} the other nodes. Any other placeholder, such as {raft}, allocates an additional port.
     Options for Weaklink must come before the command.
     """
-    from weaklink.harness.cli.commands import init as commands
+    from weaklink.apps.cli import init as commands
 
     if command and command[0].endswith(YAML_SUFFIXES):
         if openapi:

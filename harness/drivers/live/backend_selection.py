@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
@@ -17,7 +18,6 @@ from weaklink.harness.drivers.live.hosts.namespaces import (
     NamespaceHosts,
     loopback_nat_unavailable_reason,
 )
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.network.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
@@ -46,7 +46,7 @@ def select_hosts(
     nodes' processes if the controller dies.
     """
     if isinstance(config.system, SupportsContainers):
-        from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
+        from weaklink.apps.compose.containers.hosts import ContainerHosts
 
         fills_disks = FillDisk in config.nemesis.required_actions
         return ContainerHosts(
@@ -102,7 +102,7 @@ async def select_fabric(
         InfrastructureError: If the hosts cannot inject the link faults that the plan needs.
     """
     if hosts.kind == SimulatedHosts.kind:
-        from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedFabric
+        from weaklink.apps.simulation.backend.network import SimulatedFabric
 
         return SimulatedFabric()
 

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from msgspec import UNSET, UnsetType
 
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -23,7 +24,6 @@ from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, te
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, invoke
 

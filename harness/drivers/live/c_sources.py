@@ -14,13 +14,13 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-DRIVERS_DIR = Path(__file__).parents[1]
+_NATIVE_DIR = Path(__file__).with_name("native")
+_PACKAGE_DIR = Path(__file__).parents[3]
 # The LD_PRELOAD libraries. fuse_fs.c is not prebuilt, because it links with the host's libfuse.
 SHIM_SOURCES = (
-    DRIVERS_DIR / "process_sim/native/libc_shim.c",
-    DRIVERS_DIR / "process_sim/native/server_shim.c",
-    DRIVERS_DIR / "live/native/faketime.c",
-    DRIVERS_DIR / "live/native/reuseport.c",
+    *sorted(_PACKAGE_DIR.glob("*/*/native/*_shim.c")),  # Those of optional packages.
+    _NATIVE_DIR / "faketime.c",
+    _NATIVE_DIR / "reuseport.c",
 )
 EXECUTABLE_FLAGS = ("-O2", "-Wall")
 # Before glibc 2.34, dlsym and the thread functions were in libraries of their own.

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.stub_calls import StubCall
+from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.harness.history.node_state import NodeId
 
 _STATE_FILE = "state"

@@ -49,7 +49,7 @@ def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions)
     """Create the kind of cluster that runs the plan's system, without starting it."""
     match config.system:
         case SupportsContainers():
-            from weaklink.harness.drivers.live.containers.cluster import ContainerCluster
+            from weaklink.apps.compose.containers.cluster import ContainerCluster
 
             return ContainerCluster(config, directory, options)
         case ExternalSystem():
@@ -121,7 +121,7 @@ class LiveEnvironment:
 
     async def _connect_external(self, cluster: ExternalCluster) -> None:
         """Connect the clients to external programs, and create the poller of any properties."""
-        from weaklink.harness.drivers.live.network.relay_interception import RelayInterception
+        from weaklink.apps.intercept.relay_interception import RelayInterception
 
         provider = self._application.clients if self._application else cluster.system
         with self.trace_requests() if self._is_smoke else nullcontext():

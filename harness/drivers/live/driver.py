@@ -16,6 +16,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -37,7 +38,6 @@ from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, te
 from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.op import TRACE_F, Op, observation
 from weaklink.harness.injection.chain_guard import make_data_guard

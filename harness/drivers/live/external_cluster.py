@@ -25,6 +25,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.bypass_monitor import BypassMonitor
+from weaklink.apps.intercept.certificates import RunAuthority
+from weaklink.apps.intercept.request_faults import BrokenConnection, InterceptionReport
+from weaklink.apps.intercept.traffic import TrafficFlow, UndecodedTraffic
+from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, SupportsStubCalls
+from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
@@ -68,7 +74,6 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     command_ended_state,
 )
-from weaklink.harness.contracts.request_faults import BrokenConnection, InterceptionReport
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.contracts.steps import (
     DISK,
@@ -78,12 +83,9 @@ from weaklink.harness.contracts.steps import (
     StepOrigin,
     StepReached,
 )
-from weaklink.harness.contracts.stub_calls import CA_FILE, RunCertificate, SupportsStubCalls
-from weaklink.harness.contracts.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric
-from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.checkpoint_state import ControllerState
 from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspace
 from weaklink.harness.drivers.live.checkpoints import CheckpointError
@@ -104,7 +106,6 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
-from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.network_selection import select_network_class
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
@@ -114,7 +115,6 @@ from weaklink.harness.drivers.live.prerequisites import (
     check_upgrades,
 )
 from weaklink.harness.drivers.live.program_upload import upload_programs
-from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
 from weaklink.harness.drivers.live.working_directories import WorkingDirectories
 from weaklink.harness.history.node_state import NodeId, NodeState

@@ -11,6 +11,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.certificates import add_trust_variables
+from weaklink.apps.services.stubs.calls import SupportsStubCalls
+from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
@@ -22,11 +25,9 @@ from weaklink.harness.contracts.external_system import (
     SimulationSupport,
 )
 from weaklink.harness.contracts.nemesis import CLIENTS, DISK_FULL
-from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import clock_disk_faults, host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.admin_actions import ClusterOperator, NodeLayout
-from weaklink.harness.drivers.live.certificates import add_trust_variables
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -34,7 +35,6 @@ from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec, RemoteHost
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
-from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.actions import NodeFaults
 

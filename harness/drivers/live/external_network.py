@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.bypass_monitor import BypassMonitor
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
@@ -16,7 +17,6 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.network import peer_identity
-from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric

@@ -9,7 +9,7 @@ A second library (native/reuseport.c) lets programs share their ports with the c
 port_reservation.py.
 
 In simulation no library is needed: the libc shim reads the same control file (see
-harness/drivers/process_sim/native/libc_shim.c).
+apps/simulation/native/libc_shim.c).
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from weaklink.apps.simulation.backend.network import SimulatedNetwork
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local_network import LocalNetwork
 from weaklink.harness.drivers.live.hosts.namespace_network import NamespaceNetwork
-from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedNetwork
 from weaklink.harness.drivers.live.hosts.ssh_network import SshNetwork
 
 
@@ -20,7 +20,7 @@ def select_network_class(hosts: HostGroup) -> type[ExternalNetwork]:
         case "simulated":
             return SimulatedNetwork
         case "containers":
-            from weaklink.harness.drivers.live.containers.network import ContainerNetwork
+            from weaklink.apps.compose.containers.network import ContainerNetwork
 
             return ContainerNetwork
         case _:

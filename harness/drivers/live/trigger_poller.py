@@ -2,7 +2,7 @@
 
 Polling delays a fault by a few milliseconds, and misses files that exist only briefly. Simulated
 Python programs are not polled: they stop at the exact event (see
-harness/drivers/process_sim/driver.py).
+apps/simulation/driver.py).
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ import asyncio
 import time
 from contextlib import suppress
 
+from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
-from weaklink.harness.drivers.live.hosts.simulated import call_simulator
 from weaklink.harness.injection.triggers import CREATES, LOGS, WRITES, TriggerSet
 
 MIN_POLL_INTERVAL_S = 0.002

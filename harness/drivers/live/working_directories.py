@@ -16,6 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts, call_simulator
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -23,7 +24,6 @@ from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspa
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.child_env import child_environment, set_directory_copies
 from weaklink.harness.drivers.live.hosts.libc import LIBC, call_libc
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts, call_simulator
 
 MAX_COPY_BYTES = 2 * 10**9
 _KERNEL_DIRECTORIES = ("/dev", "/proc", "/sys")

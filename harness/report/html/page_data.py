@@ -328,8 +328,8 @@ def _mark_requests(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator
     """
     if not any(op.f in (STEP_F, STUB_CALL_F, AFFECTED_REQUEST_F) for op in observations):
         return
-    from weaklink.harness.contracts.request_faults import find_affected_requests
-    from weaklink.harness.contracts.stub_calls import decode_stub_call
+    from weaklink.apps.intercept.request_faults import find_affected_requests
+    from weaklink.apps.services.stubs.calls import decode_stub_call
 
     def find_lane(service: str) -> str:
         members = [node for node in nodes if get_service_name(node) == service]

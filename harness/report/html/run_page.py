@@ -136,7 +136,7 @@ def write_run_page(
 
 
 def _build_case_views(plan: Plan, history: History) -> Sequence[object]:
-    from weaklink.harness.report.case_view import build_case_view, find_only_case
+    from weaklink.apps.sweep.report.case_view import build_case_view, find_only_case
 
     case = find_only_case(plan, history)
     return build_case_view(case) if case else ()

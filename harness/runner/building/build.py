@@ -270,8 +270,8 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
     )
     if not plan.sweep_session:
         return config
-    from weaklink.harness.properties.python_declarations import PythonDeclarations
-    from weaklink.harness.scenario.session import add_session
+    from weaklink.apps.services.properties.python_declarations import PythonDeclarations
+    from weaklink.apps.sweep.scenario.session import add_session
 
     return add_session(config, plan, built.python or PythonDeclarations())
 
@@ -304,7 +304,7 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
     Raises:
         PlanError: If the plan is no longer valid, or if its checkers are user code.
     """
-    from weaklink.harness.properties.python_declarations import find_declarations
+    from weaklink.apps.services.properties.python_declarations import find_declarations
     from weaklink.harness.runner.building.checkers import build_checkers
 
     recorded = find_declarations(history)

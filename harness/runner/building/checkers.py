@@ -48,7 +48,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             checkers.setdefault(name, import_object(REGISTRY[name])())
 
     if session := plan.session:
-        from weaklink.checker.effects.checker import EffectChecker
+        from weaklink.apps.sweep.effects.checker import EffectChecker
 
         del checkers["availability"]  # Probes take its place.
         if not session.applies_checks:
@@ -63,7 +63,7 @@ def _build_workload_checkers(built: CheckablePlan) -> dict[str, Checker]:
     plan = built.plan
     workload = built.workload
     if not workload.checkers and not plan.sweep_session:
-        from weaklink.harness.runner.applications.checkers import build_evidence_checker
+        from weaklink.apps.services.building.checkers import build_evidence_checker
 
         return {EVIDENCE_CHECK: build_evidence_checker(built)}
 
@@ -85,7 +85,7 @@ def _build_application_checkers(built: CheckablePlan) -> dict[str, Checker]:
     corrupts_files = any(fault.name == CORRUPT_FILE for fault in plan.nemesis)
     if not (corrupts_files or plan.has_custom_operations or built.properties):
         return {}
-    from weaklink.harness.runner.applications import checkers as application
+    from weaklink.apps.services.building import checkers as application
 
     checkers = {}
     if corrupts_files:

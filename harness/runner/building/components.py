@@ -61,17 +61,17 @@ from weaklink.harness.runner.building.system_config import (
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
 
 if TYPE_CHECKING:
+    from weaklink.apps.services.properties.python_declarations import PythonOperation
+    from weaklink.apps.services.workload.users.runtime import UserCode
     from weaklink.harness.client.services import MultiServiceSystem
     from weaklink.harness.contracts.application import ApplicationPort
-    from weaklink.harness.properties.python_declarations import PythonOperation
     from weaklink.nemesis.package import NemesisPackage
-    from weaklink.workloads.application.users.runtime import UserCode
 
 # The simulated controller preloads these for a plan with Python code.
 PYTHON_WORKLOAD_MODULES = (
-    "weaklink.workloads.application.generator",
-    "weaklink.workloads.application.users.loader",
-    "weaklink.workloads.application.users.runtime",
+    "weaklink.apps.services.workload.generator",
+    "weaklink.apps.services.workload.users.loader",
+    "weaklink.apps.services.workload.users.runtime",
     "httpcore",
 )
 
@@ -177,7 +177,7 @@ def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
 def bind_workload(system: System, spec: SystemSpec) -> System:
     """Select the service that the workload's clients use, if there are any. Return `system`."""
     if _is_multi_service(system):
-        from weaklink.workloads.application.assembly import select_client_service
+        from weaklink.apps.services.workload.assembly import select_client_service
 
         select_client_service(system, spec.workload_options)
     return system
@@ -329,7 +329,7 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
     """
     if plan.has_user_class:
-        from weaklink.harness.runner.applications.python_code import import_operations
+        from weaklink.apps.services.building.python_code import import_operations
 
         return build_python_workload(plan, import_operations(plan))
     name = plan.workload.name
@@ -351,7 +351,7 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
 
 def build_python_workload(plan: Plan, operations: Sequence[PythonOperation]) -> Workload:
     """Construct the workload that invokes the `operations` of the plan's `User` class."""
-    from weaklink.workloads.application.generator import build_sampled_workload
+    from weaklink.apps.services.workload.generator import build_sampled_workload
 
     convert_options(WorkloadOptions, plan.workload.options)
     templates = {operation.name: operation for operation in operations}
@@ -362,7 +362,7 @@ def build_application(plan: Plan, system: System, code: UserCode | None) -> Appl
     """Construct the workload's clients and queries, or return None if `system` has no services."""
     if not _is_multi_service(system):
         return None
-    from weaklink.workloads.application.assembly import ApplicationWorkload
+    from weaklink.apps.services.workload.assembly import ApplicationWorkload
 
     return ApplicationWorkload(system, plan.workload.options, code)
 
@@ -429,7 +429,7 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
     """Construct the simulated or live driver that the plan selects for this system."""
     kind = select_driver(plan.driver, system)
     if kind is DriverKind.PROCESS_SIM:
-        from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
+        from weaklink.apps.simulation.driver import ProcessSimDriver
 
         return ProcessSimDriver(plan, _list_controller_modules(plan))
     if kind is DriverKind.SIM:
@@ -448,7 +448,7 @@ def _list_controller_modules(plan: Plan) -> list[str]:
     """
     from weaklink import nemesis
 
-    factories = list(nemesis.IMPORT_PATHS.values())
+    factories = list(nemesis.REGISTRY.import_paths.values())
     workload_paths = workload_factories(effective_name(plan)).import_paths
     if plan.workload.name in workload_paths:
         factories.append(workload_paths[plan.workload.name])
@@ -456,5 +456,5 @@ def _list_controller_modules(plan: Plan) -> list[str]:
     if plan.has_user_class or plan.python_properties:
         modules += PYTHON_WORKLOAD_MODULES
     if plan.sweep_session:
-        modules.append("weaklink.harness.scenario.session")
+        modules.append("weaklink.apps.sweep.scenario.session")
     return modules

@@ -12,6 +12,7 @@ from typing import Any, get_type_hints
 
 from msgspec import UNSET, UnsetType
 
+from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -24,7 +25,6 @@ from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
-from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import Plan
 

@@ -40,8 +40,8 @@ def has_connection_errors(plan: Plan) -> bool:
     """Return whether a plan injects an error that stays with its connection."""
     if not (faults := _list_step_faults(plan)):
         return False
-    from weaklink.harness.protocols.decoder import ErrorScope
-    from weaklink.harness.protocols.registry import DECODERS
+    from weaklink.apps.intercept.protocols.decoder import ErrorScope
+    from weaklink.apps.intercept.protocols.registry import DECODERS
 
     errors = [
         name

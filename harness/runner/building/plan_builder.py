@@ -28,9 +28,9 @@ from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_representative_nodes
 
 if TYPE_CHECKING:
+    from weaklink.apps.services.properties.python_declarations import PythonDeclarations
+    from weaklink.apps.services.properties.syntax import Property
     from weaklink.harness.contracts.application import ApplicationPort
-    from weaklink.harness.properties.python_declarations import PythonDeclarations
-    from weaklink.harness.properties.syntax import Property
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -138,7 +138,7 @@ class PlanBuilder:
             self._errors += validation.check_workload(plan, self._workload, self.system)
         self._build_faults(self._resolved.unbound_system)
         if plan.defines_operations_or_properties or self._resolved.python:
-            from weaklink.harness.runner.applications.properties import build_properties
+            from weaklink.apps.services.building.properties import build_properties
 
             self._properties = build_properties(self._resolved, self._errors)
         for index, name in enumerate(plan.checkers):

@@ -34,8 +34,8 @@ from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import effective_system, path_in_plan
 
 if TYPE_CHECKING:
-    from weaklink.harness.properties.python_declarations import PythonDeclarations
-    from weaklink.workloads.application.users.runtime import UserCode
+    from weaklink.apps.services.properties.python_declarations import PythonDeclarations
+    from weaklink.apps.services.workload.users.runtime import UserCode
 
 T = TypeVar("T")
 _SystemBuilder = Callable[[SystemSpec], System]
@@ -220,7 +220,7 @@ class ResolvedPlan:
         plan = self.plan
         if not (self.imports_plugins and (plan.has_user_class or plan.python_properties)):
             return None
-        from weaklink.harness.runner.applications.python_code import import_python_code
+        from weaklink.apps.services.building.python_code import import_python_code
 
         imported = try_build(self.errors, (), import_python_code, plan)
         if imported is None:

@@ -81,7 +81,7 @@ def build_run_result(
     plan = run.plan
     history = run.history
     if plan.tracks_steps or plan.sweep_session:
-        from weaklink.harness.runner.applications.observations import add_observations
+        from weaklink.apps.sweep.observations import add_observations
 
         verdicts = add_observations(verdicts, plan, history)
     outcomes = mark_accepted_checks(plan, verdicts.results, options.accepted_failures)

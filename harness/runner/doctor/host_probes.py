@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from weaklink.apps.compose.containers import leftovers
+from weaklink.apps.compose.containers.capabilities import probe_containers
 from weaklink.harness.base import kernels
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
-from weaklink.harness.drivers.live.containers import leftovers
-from weaklink.harness.drivers.live.containers.capabilities import probe_containers
 from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory

@@ -35,7 +35,7 @@ def run_timeout(plan: Plan) -> float:
             timeout_s += SIMULATED_MAX_DELAY / SECOND
         return 2 * timeout_s
     if plan.defines_operations_or_properties:
-        from weaklink.harness.runner.applications.properties import find_max_polling_time
+        from weaklink.apps.services.building.properties import find_max_polling_time
 
         timeout_s += find_max_polling_time(plan) / SECOND
     return timeout_s

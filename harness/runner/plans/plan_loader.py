@@ -22,7 +22,7 @@ from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.store.file_ownership import is_results_directory
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.containers import EntryChoice
+    from weaklink.apps.compose.container_spec import EntryChoice
 
 
 T = TypeVar("T")
@@ -150,10 +150,7 @@ def load_sweep_plan(
     Raises:
         UserError: If the plan is invalid, or `name` refers to several.
     """
-    from weaklink.harness.runner.applications.compose_plan import (
-        derive_compose_plan,
-        is_compose_file,
-    )
+    from weaklink.apps.compose.compose_plan import derive_compose_plan, is_compose_file
 
     paths = find_plan_files(name)
     if len(paths) != 1:

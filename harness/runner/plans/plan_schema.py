@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from weaklink import checker, nemesis, systems, workloads
+from weaklink.apps.services.properties.syntax import PropertyOptions
 from weaklink.harness.base.options import Options, compile_shape, options_type
 from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
@@ -21,7 +22,6 @@ from weaklink.harness.plan.schema import (
     LogRules,
     PlanDocument,
 )
-from weaklink.harness.properties.syntax import PropertyOptions
 from weaklink.harness.runner.building.components import system_factory
 from weaklink.harness.runner.building.driver_options import DriverOptions
 

@@ -34,7 +34,7 @@ def replay_failure(run: FinishedRun, outcome: RunResult, start: RunStart) -> Rep
 
     causes = find_nondeterminism_codes(outcome.notes)
     if NoteCode.RANDOM_ADDRESSES in causes:
-        from weaklink.harness.drivers.process_sim import fork_server
+        from weaklink.apps.simulation import fork_server
 
         fork_server.close_all()  # Their children would have the addresses of the first run.
     try:

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -26,7 +27,6 @@ from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_trigger
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.follow_up_faults import (

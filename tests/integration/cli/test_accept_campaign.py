@@ -16,6 +16,7 @@ from xml.etree import ElementTree as xml
 import pytest
 
 import weaklink
+from weaklink.apps.sweep.result import SweepState
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
@@ -24,7 +25,6 @@ from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.events import RunFinished
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.triage import load_triage
-from weaklink.harness.sweep.result import SweepState
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
 ONE_RUN = ["--max-time", "1ms", "--seed", "0", "--jobs", "1"]

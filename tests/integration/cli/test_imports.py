@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import weaklink
+from weaklink.apps.simulation.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 from weaklink.harness.base.kernels import EXTENSION_MODULES, extension_path
-from weaklink.harness.drivers.process_sim.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 
 pytestmark = pytest.mark.quick
 
@@ -60,7 +60,8 @@ APPLICATION_MODULES = (
     "harness.drivers.live.external_*",
     "harness.drivers.live.network.*relay*",
     "harness.drivers.live.stub_*",
-    "harness.drivers.process_sim.*",
+    "apps.simulation.driver",
+    "apps.simulation.options",
     "harness.injection.interceptor",
     "harness.injection.step_tracker",
     "harness.plan.command_workload",
@@ -86,7 +87,7 @@ APPLICATION_MODULES = (
 SHARED_DECLARATIONS = {
     "harness.compat.application_renames",  # Rows of the table of deprecated plan keys.
     "harness.contracts.steps",  # The fields of three members of the union `Action`.
-    "harness.drivers.process_sim.options",  # Any plan may set the options of every driver.
+    "apps.simulation.options",  # Any plan may set the options of every driver.
 }
 HISTORY = """\
 {"process": 0, "type": "invoke", "f": "write", "value": 1}

@@ -13,10 +13,10 @@ import pytest
 import yaml
 
 from tests.support.paths import ROOT
+from weaklink.apps.cli.init import init_plan
+from weaklink.apps.services.building.smoke import SmokeStep
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.cli.commands.init import init_plan
 from weaklink.harness.cli.commands.smoke import format_advice
-from weaklink.harness.runner.applications.smoke import SmokeStep
 from weaklink.harness.runner.plans import plan_loader
 
 NOTES = ROOT / "docs/examples/notes-openapi.yaml"

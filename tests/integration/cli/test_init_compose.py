@@ -14,11 +14,11 @@ import yaml
 
 from tests.support.compose_files import observe_declarations, require_compose
 from tests.support.paths import ROOT
+from weaklink.apps.cli import init
+from weaklink.apps.cli.init import init_compose_plan
+from weaklink.apps.compose import compose_trial
+from weaklink.apps.compose.compose_plan import draft_compose_plan
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.cli.commands import init
-from weaklink.harness.cli.commands.init import init_compose_plan
-from weaklink.harness.runner.applications import compose_trial
-from weaklink.harness.runner.applications.compose_plan import draft_compose_plan
 from weaklink.harness.runner.plans import plan_loader
 
 DATA = ROOT / "tests/data/compose"

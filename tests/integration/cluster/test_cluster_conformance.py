@@ -14,8 +14,8 @@ import pytest
 import weaklink
 from tests.support.cluster_plans import two_tier_plan
 from weaklink import Cluster, FaultError, InfrastructureError
+from weaklink.apps.simulation.api import Simulation
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.drivers.process_sim.api import Simulation
 
 # The number is the API's timeout for calling the database.
 PATIENT = "/backend/60"

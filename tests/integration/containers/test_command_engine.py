@@ -17,8 +17,8 @@ from tests.support.container_engines import (
     EngineSession,
     on_engines,
 )
-from weaklink.harness.drivers.live.containers.compose_command import find_compose
-from weaklink.harness.scenario.command_engine import EXPLANATION, REFUSAL
+from weaklink.apps.compose.containers.compose_command import find_compose
+from weaklink.apps.sweep.scenario.command_engine import EXPLANATION, REFUSAL
 
 COMPOSE = """
 name: shop

@@ -21,15 +21,12 @@ import yaml
 
 from tests.support.compose_files import build_compose_system, require_compose
 from tests.support.paths import DATA
+from weaklink.apps.compose.container_spec import ContainerProject
+from weaklink.apps.compose.containers import project as project_module
+from weaklink.apps.compose.containers.compose_command import compose_environment, find_compose
+from weaklink.apps.compose.containers.engine_address import EngineAddress
+from weaklink.apps.compose.containers.project import EngineProject
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.contracts.containers import ContainerProject
-from weaklink.harness.drivers.live.containers import project as project_module
-from weaklink.harness.drivers.live.containers.compose_command import (
-    compose_environment,
-    find_compose,
-)
-from weaklink.harness.drivers.live.containers.engine_address import EngineAddress
-from weaklink.harness.drivers.live.containers.project import EngineProject
 
 CORPUS = DATA / "compose"
 Document = Mapping[str, Any]

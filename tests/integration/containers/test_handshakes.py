@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from weaklink.harness.drivers.live.containers.handshakes import identify_protocol
+from weaklink.apps.compose.containers.handshakes import identify_protocol
 
 MONGODB_PAGE = b"HTTP/1.0 200 OK\r\n\r\nIt looks like you are trying to access MongoDB over HTTP"
 

@@ -20,13 +20,13 @@ from random import Random
 import msgspec
 import pytest
 
+from weaklink.apps.compose.containers import helper_main, helper_server
+from weaklink.apps.compose.containers.engine import start_thread
+from weaklink.apps.compose.containers.helper_connection import HelperConnection
+from weaklink.apps.compose.containers.helper_image import read_build_context
+from weaklink.apps.compose.containers.holder_sockets import TunneledSockets
+from weaklink.apps.compose.containers.workspace import FileUploader
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
-from weaklink.harness.drivers.live.containers import helper_main, helper_server
-from weaklink.harness.drivers.live.containers.engine import start_thread
-from weaklink.harness.drivers.live.containers.helper_connection import HelperConnection
-from weaklink.harness.drivers.live.containers.helper_image import read_build_context
-from weaklink.harness.drivers.live.containers.holder_sockets import TunneledSockets
-from weaklink.harness.drivers.live.containers.workspace import FileUploader
 from weaklink.harness.drivers.live.network.tunnel_end import NO_LINGER
 
 pytestmark = pytest.mark.live

@@ -9,8 +9,8 @@ from typing import Any
 import yaml
 
 from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
+from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.drivers.live.certificates import RunAuthority
 
 PAY = {"pay": {"hosts": ["api.pay.example"], "stub": {"POST /{name}": {}}}}
 POST = "import os, urllib.request as r; r.urlopen(os.environ['BASE_URL'] + '/orders', b'')"

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import weaklink
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import c_sources, native_build
 from weaklink.harness.drivers.live.hosts import capability_probe
@@ -115,5 +116,7 @@ def test_doctor_reports_shims_only_while_they_are_usable(
 
 
 def test_every_shim_is_prebuilt() -> None:
-    sources = set(c_sources.DRIVERS_DIR.glob("*/native/*.c")) - set(c_sources.SHIM_SOURCES)
+    sources = set(Path(weaklink.__file__).parent.glob("*/**/native/*.c")) - set(
+        c_sources.SHIM_SOURCES
+    )
     assert {path.name for path in sources} == {"fuse_fs.c"}

@@ -15,8 +15,8 @@ import pytest
 
 import weaklink
 from tests.support.paths import ROOT
+from weaklink.apps.simulation.api import Simulation
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.drivers.process_sim.api import Simulation
 
 
 def serve(port: int) -> None:

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from weaklink.harness.drivers.process_sim import cpu_affinity
+from weaklink.apps.simulation import cpu_affinity
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ import pytest
 import weaklink
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
+from weaklink.apps.simulation.disk import DurabilityTracker
+from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

@@ -13,7 +13,7 @@ from unittest import mock
 
 from tests.support.paths import ROOT
 from tests.support.simulated_program import run_on_simulated_host
-from weaklink.harness.drivers.process_sim.host import guest_environment
+from weaklink.apps.simulation.host import guest_environment
 
 BASE_ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": os.environ.get("HOME", "/")}
 OTHER_ENVIRONMENT = {

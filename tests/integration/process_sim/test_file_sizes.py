@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.apps.simulation.file_sizes import FileSizeTracker
 from weaklink.harness.drivers.live.hosts.libc import LIBC
-from weaklink.harness.drivers.process_sim.file_sizes import FileSizeTracker
 
 
 @pytest.mark.parametrize("failing_call", [None, "inotify_init1", "inotify_add_watch"])

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.process_sim import fork_server
-from weaklink.harness.drivers.process_sim.cpu_affinity import pin_to_one_cpu
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.apps.simulation import fork_server
+from weaklink.apps.simulation.cpu_affinity import pin_to_one_cpu
+from weaklink.apps.simulation.simulator import ProcessSimulator
 
 pytestmark = pytest.mark.needs("simulated C code and databases")
 

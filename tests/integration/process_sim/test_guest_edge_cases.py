@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.simulated_program import run_on_simulated_host
+from weaklink.apps.simulation.fork_server import GUEST_DIR
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR
 
 pytestmark = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.simulated_program import run_on_simulated_host
-from weaklink.harness.drivers.process_sim.host import guest_environment
+from weaklink.apps.simulation.host import guest_environment
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"

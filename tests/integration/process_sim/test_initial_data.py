@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.apps.simulation import initial_data, path_tracing
+from weaklink.apps.simulation.native_server import SERVER_SHIM
+from weaklink.apps.simulation.path_tracing import PathState
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.drivers.live.disks import seccomp
 from weaklink.harness.drivers.live.native_build import ensure_built
-from weaklink.harness.drivers.process_sim import initial_data, path_tracing
-from weaklink.harness.drivers.process_sim.native_server import SERVER_SHIM
-from weaklink.harness.drivers.process_sim.path_tracing import PathState
 
 pytestmark = pytest.mark.needs("simulated C code and databases")
 

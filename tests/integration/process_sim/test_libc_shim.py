@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.simulated_program import run_on_simulated_host
-from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.apps.simulation.options import DEFAULT_START_TIME
+from weaklink.apps.simulation.simulator import ProcessSimulator
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"

@@ -8,10 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.process_sim.overlay_main import (
-    acquire_mount_point,
-    remove_unused_mount_point,
-)
+from weaklink.apps.simulation.overlay_main import acquire_mount_point, remove_unused_mount_point
 
 
 def test_mount_point_is_removed_only_after_its_last_user(tmp_path: Path) -> None:

@@ -18,14 +18,14 @@ from msgspec.structs import replace
 
 from tests.support.options import plan_errors
 from tests.support.paths import ROOT
+from weaklink.apps.simulation import initial_data
+from weaklink.apps.simulation.disk import DurabilityTracker
+from weaklink.apps.simulation.host import GuestProcess
+from weaklink.apps.simulation.native_server import NativeServer
+from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.hosts.capability_probe import search_path
-from weaklink.harness.drivers.process_sim import initial_data
-from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
-from weaklink.harness.drivers.process_sim.host import GuestProcess
-from weaklink.harness.drivers.process_sim.native_server import NativeServer
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan

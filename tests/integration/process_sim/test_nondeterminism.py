@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import weaklink
+from weaklink.apps.simulation import seccomp
+from weaklink.apps.simulation.nondeterminism import uses_hardware_randomness
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.drivers.process_sim import seccomp
-from weaklink.harness.drivers.process_sim.nondeterminism import uses_hardware_randomness
 
 x86_only = pytest.mark.skipif(platform.machine() != "x86_64", reason="needs an x86-64 processor")
 THREADS_SOURCE = """

@@ -19,9 +19,9 @@ import pytest
 import yaml
 
 from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
+from weaklink.apps.simulation.host import GuestMessage, GuestProcess
+from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.drivers.process_sim.host import GuestMessage, GuestProcess
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 PROGRAMS: dict[str, Any] = yaml.safe_load(Path(__file__).with_name("programs.yaml").read_text())
 PYPI_REPETITIONS = 20  # The number of runs to compare for each program from PyPI.
@@ -142,7 +142,7 @@ time.sleep(60)
 """
 SIMULATOR_SOURCE = """
 import os, sys
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.apps.simulation.simulator import ProcessSimulator
 world = ProcessSimulator(1, ["n1"])
 # The fork server also gets variables whose names start with PYTHON.
 environment = {"PATH": os.environ["PATH"], "PYTHON_WORD": sys.argv[1]}

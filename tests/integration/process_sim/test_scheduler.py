@@ -15,10 +15,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.paths import ROOT
+from weaklink.apps.simulation.scheduler import ROUND_DURATION, SeededScheduler
+from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import US
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.drivers.process_sim.scheduler import ROUND_DURATION, SeededScheduler
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import weaklink
+from weaklink.apps.simulation import host
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.process_sim import host
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"

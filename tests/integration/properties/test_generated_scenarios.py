@@ -24,15 +24,8 @@ from tests.support.generators import order_store
 from tests.support.generators.order_store import Request, Scenario, draw_scenario
 from tests.support.oracles.order_store import VALID, QueryTimes, describe_outcome, predict_outcomes
 from tests.support.seeds import Seeds
-from weaklink.checker.base.budget import default_budget
-from weaklink.checker.run.properties import PropertyChecker
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.json_path import parse_body, select_path
-from weaklink.harness.client.op_templates import parse_custom_operations
-from weaklink.harness.client.requests import QueryResult, ServiceRequest
-from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
-from weaklink.harness.history.op import NEMESIS, Op
-from weaklink.harness.properties import (
+from weaklink.apps.services.checkers.properties import PropertyChecker
+from weaklink.apps.services.properties import (
     absence,
     counting,
     evidence,
@@ -42,8 +35,15 @@ from weaklink.harness.properties import (
     timing,
     values,
 )
-from weaklink.harness.properties.syntax import QueryProperty, parse_properties
-from weaklink.workloads.application.poller import PropertyPoller
+from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
+from weaklink.apps.services.workload.poller import PropertyPoller
+from weaklink.checker.base.budget import default_budget
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.json_path import parse_body, select_path
+from weaklink.harness.client.op_templates import parse_custom_operations
+from weaklink.harness.client.requests import QueryResult, ServiceRequest
+from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
+from weaklink.harness.history.op import NEMESIS, Op
 
 pytestmark = pytest.mark.quick
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.findings import FindingCode
@@ -16,7 +17,6 @@ from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search import sweep_cases
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult
 

@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from tests.support.conversations import decoding_proxy
-from weaklink.harness.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.systems.databases.rabbitmq import SERVER_PATH, START_SCRIPT
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("system: rabbitmq")]

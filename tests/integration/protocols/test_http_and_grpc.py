@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from tests.support.conversations import decoding_proxy
-from weaklink.harness.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.decoder import Request
 
 pytestmark = [
     pytest.mark.live,

@@ -13,9 +13,9 @@ from pymongo.errors import PyMongoError
 
 from tests.support.conversations import Transcript, decoding_proxy
 from tests.support.live.sql_servers import wait_until
+from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
-from weaklink.harness.protocols.decoder import Request
 from weaklink.systems.databases.mongodb import MongoSystem
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("system: mongodb")]

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.conversations import ErrorChooser, decoding_proxy
 from tests.support.live.sql_servers import SqlServer, start_mariadb, wait_until
-from weaklink.harness.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.decoder import Request
 
 pytestmark = pytest.mark.live
 UPDATE_A = "update a set n = n + 1"

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.conversations import ErrorChooser, Transcript, decoding_proxy
 from tests.support.live.sql_servers import SqlServer, start_postgres, wait_until
-from weaklink.harness.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.decoder import Request
 
 pytestmark = pytest.mark.live
 URL = "postgresql://postgres@127.0.0.1:{}/postgres"

@@ -15,8 +15,8 @@ import pytest
 import redis
 
 from tests.support.conversations import ErrorChooser, Transcript, decoding_proxy
+from weaklink.apps.intercept.protocols.redis_commands import READS, WRITES
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
-from weaklink.harness.protocols.redis_commands import READS, WRITES
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("system: redis")]
 Sender = Callable[[int, str], Any]

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.apps.services.building.smoke import SmokeResult, make_smoke_plan, run_smoke
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.applications.smoke import SmokeResult, make_smoke_plan, run_smoke
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace

@@ -13,9 +13,9 @@ import pytest
 import trustme
 
 from tests.support.scenario_runs import GATE_APP, list_errors, run_session, send_all
+from weaklink.apps.sweep.scenario import command
+from weaklink.apps.sweep.scenario.ports import HeldRequest, ScenarioClient, ScriptExecution
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.scenario import command
-from weaklink.harness.scenario.ports import HeldRequest, ScenarioClient, ScriptExecution
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

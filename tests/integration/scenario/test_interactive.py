@@ -13,11 +13,11 @@ import httpx
 import pytest
 
 from tests.support.scenario_runs import run_session, send_all
+from weaklink.apps.sweep.scenario import browser_prompt
+from weaklink.apps.sweep.scenario.interactive import BrowserPort, _request_listeners
+from weaklink.apps.sweep.scenario.ports import ScenarioClient
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli.definitions import searching
-from weaklink.harness.scenario import browser_prompt
-from weaklink.harness.scenario.interactive import BrowserPort, _request_listeners
-from weaklink.harness.scenario.ports import ScenarioClient
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

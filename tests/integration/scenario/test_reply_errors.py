@@ -10,9 +10,9 @@ import h11
 import httpx
 import pytest
 
+from weaklink.apps.sweep.scenario.gate_exchange import BufferedRequest
+from weaklink.apps.sweep.scenario.reply_errors import collect_conditions
 from weaklink.harness.client.requests import HttpRequest, ResponseCondition
-from weaklink.harness.scenario.gate_exchange import BufferedRequest
-from weaklink.harness.scenario.reply_errors import collect_conditions
 
 GRAPHQL = {"query": "mutation { pay }"}
 RPC = {"jsonrpc": "2.0", "method": "pay", "id": 1}

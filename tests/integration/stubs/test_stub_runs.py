@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 import weaklink
-from weaklink.harness.contracts.stub_calls import StubCall, decode_stub_call
+from weaklink.apps.services.stubs.calls import StubCall, decode_stub_call
 from weaklink.harness.history.history import History
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan

@@ -12,14 +12,14 @@ import redis
 
 import weaklink
 from tests.support.live.sql_servers import start_mariadb, start_postgres
+from weaklink.apps.sweep.scenario.ports import StoreUnavailableError
+from weaklink.apps.sweep.scenario.stores.discovery import StoreInventory, create_server_reader
+from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
+from weaklink.apps.sweep.scenario.stores.observer import SKIPPED_SEQUENCE_VALUES, StoreObserver
+from weaklink.apps.sweep.scenario.stores.tables import MAX_TABLE_ROWS, TableId
 from weaklink.harness.client.mysql import MySqlSession
 from weaklink.harness.client.postgres import PostgresSession
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.scenario.ports import StoreUnavailableError
-from weaklink.harness.scenario.stores.discovery import StoreInventory, create_server_reader
-from weaklink.harness.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.scenario.stores.observer import SKIPPED_SEQUENCE_VALUES, StoreObserver
-from weaklink.harness.scenario.stores.tables import MAX_TABLE_ROWS, TableId
 
 pytestmark = pytest.mark.live
 

@@ -15,6 +15,7 @@ import yaml
 from msgspec.structs import replace
 
 import weaklink
+from weaklink.apps.sweep import request_cases, sweep_cases
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
@@ -23,11 +24,9 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
-from weaklink.harness.sweep import request_cases
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 
@@ -260,7 +259,7 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
 
     # A resumed sweep repeats only the runs without faults, and remembers the failure.
     monkeypatch.setattr(
-        "weaklink.harness.sweep.runs.make_case_spec", lambda *_: pytest.fail("a case ran again")
+        "weaklink.apps.sweep.runs.make_case_spec", lambda *_: pytest.fail("a case ran again")
     )
     assert run_sweep(tmp_path, "--service=pay", "--resume") == (code, statuses)
     assert run_sweep(tmp_path, "--resume", "--seed", "5")[0] == EXIT_USAGE
@@ -462,7 +461,7 @@ def test_fail_fast_cancels_a_run_that_would_never_end(
         is_reset = case.faults[0].fault.effect == "reset"
         return replace(plan, time_limit=plan.time_limit * 10**6) if is_reset else plan
 
-    monkeypatch.setattr("weaklink.harness.sweep.runs.make_case_plan", make_endless_reset)
+    monkeypatch.setattr("weaklink.apps.sweep.runs.make_case_plan", make_endless_reset)
     monkeypatch.setattr(request_cases, "list_request_cases", lambda *_: [])
     monkeypatch.setattr(request_cases, "select_load_cases", lambda cases, *_: cases)
     result = weaklink.sweep(

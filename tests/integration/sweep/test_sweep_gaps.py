@@ -16,12 +16,12 @@ import yaml
 import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
 from tests.support.sweep_runs import running_out_of_time
+from weaklink.apps.sweep.scheduler import CaseScheduler
+from weaklink.apps.sweep.sweep_cases import SweepCase, list_cases
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
-from weaklink.harness.search.sweep_cases import SweepCase, list_cases
-from weaklink.harness.sweep.scheduler import CaseScheduler
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 
@@ -143,10 +143,10 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
             case for case in list_cases(*arguments) if case.faults[0].fault.step.sender == "api"
         ][:1]
 
-    monkeypatch.setattr("weaklink.harness.search.sweep_cases.list_cases", list_one_case)
+    monkeypatch.setattr("weaklink.apps.sweep.sweep_cases.list_cases", list_one_case)
     write_plan("random-path")
     events: list[weaklink.SearchEvent] = []
-    monkeypatch.setattr("weaklink.harness.sweep.request_cases.list_request_cases", lambda *_: [])
+    monkeypatch.setattr("weaklink.apps.sweep.request_cases.list_request_cases", lambda *_: [])
     result = weaklink.sweep(
         "plan.yaml", "driver=live", thorough=True, jobs=1, on_event=events.append
     )

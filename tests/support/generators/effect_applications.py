@@ -10,7 +10,7 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.effects import (
+from weaklink.apps.sweep.effects.records import (
     CURRENT_TIME,
     ChangeKind,
     ColumnValue,

@@ -17,8 +17,8 @@ from tests.support.generators.effect_applications import (
 )
 from tests.support.oracles import effect_outcomes as model
 from tests.support.oracles.effect_outcomes import Reply, SecondRequest
-from weaklink.harness.contracts.effects import EffectOutcome
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep.effects.records import EffectOutcome
+from weaklink.apps.sweep.session_spec import (
     CaseKind,
     CaseRecord,
     ClientReply,

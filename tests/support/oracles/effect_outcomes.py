@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import Enum, Flag, auto
 
 from tests.support.generators.effect_applications import AppliedWrite, Traffic, Verb, Write
-from weaklink.harness.contracts.effects import EffectOutcome
+from weaklink.apps.sweep.effects.records import EffectOutcome
 
 
 class Reply(Enum):

@@ -3,7 +3,7 @@
 The injected behavior says whether the store is faulty. A fault must be reported if it is
 observable, which means that no correct store could have given the same replies and the same rows.
 The oracle decides this by trying every combination of effects that the requests could have had. It
-shares no code or formula with `harness/properties`.
+shares no code or formula with `apps/services/properties`.
 """
 
 from __future__ import annotations

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from tests.support.tcp import peer
 from tests.support.tcp.sequences import MUTED_ROLES, NETWORK, ROLES, Observations, TcpSequence
+from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.nemesis import DropLinks
-from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 
 def observe_simulation(sequence: TcpSequence, seed: int = 0) -> Observations:

@@ -14,6 +14,8 @@ import signal
 from collections.abc import Sequence
 from typing import Any
 
+from weaklink.apps.simulation.backend import disks as simulated_programs
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import (
@@ -25,7 +27,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp, simulated_programs
+from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.hosts.host import (
     SIGNAL_TIMEOUT_S,
@@ -33,7 +35,6 @@ from weaklink.harness.drivers.live.hosts.host import (
     ProcessHandle,
     ProcessSpec,
 )
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.options import DiskBackend
 from weaklink.harness.drivers.live.shared_int_array import read_slots
 from weaklink.harness.history.node_state import NodeId

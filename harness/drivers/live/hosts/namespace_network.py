@@ -9,20 +9,20 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.bypass_monitor import BypassMonitor, MonitoredNode
+from weaklink.apps.intercept.unix_sockets import UnixSocketTable
+from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.drivers.live.hosts.namespaces import NamespaceHosts
 from weaklink.harness.drivers.live.network import loopback_nat
-from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
-from weaklink.harness.drivers.live.network.unix_sockets import UnixSocketTable
 from weaklink.harness.drivers.live.port_reservation import (
     query_listening_ports,
     read_listening_ports,

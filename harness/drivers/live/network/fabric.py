@@ -21,9 +21,9 @@ from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.request_faults import InterceptionReport
-    from weaklink.harness.contracts.stub_calls import RunCertificate
-    from weaklink.harness.contracts.traffic import TrafficFlow
+    from weaklink.apps.intercept.request_faults import InterceptionReport
+    from weaklink.apps.intercept.traffic import TrafficFlow
+    from weaklink.apps.services.stubs.calls import RunCertificate
 
 
 class NetworkFabric:

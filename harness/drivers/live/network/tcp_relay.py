@@ -11,21 +11,21 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from weaklink.harness.contracts.nemesis import DirectedLink
-from weaklink.harness.drivers.live.network import peer_identity
-from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
-from weaklink.harness.drivers.live.network.relay_interception import (
+from weaklink.apps.intercept.relay_interception import (
     CHUNK_BYTES,
     InjectedResetError,
     InterceptedStream,
     RelayInterception,
     reset_connection,
 )
+from weaklink.harness.contracts.nemesis import DirectedLink
+from weaklink.harness.drivers.live.network import peer_identity
+from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 from weaklink.harness.drivers.live.port_reservation import PortPlaceholder
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
-    from weaklink.harness.injection.repetition import RequestCopy
+    from weaklink.apps.intercept.repetition import RequestCopy
 
 LISTEN_BACKLOG = 128
 # With the largest IP_MINTTL, Linux drops a connection's packets before TCP sees them.

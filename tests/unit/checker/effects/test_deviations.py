@@ -6,9 +6,8 @@ from typing import Any
 
 import pytest
 
-from weaklink.checker.effects.profiles import learn_profile
-from weaklink.checker.effects.reference import find_deviations, learn_reference
-from weaklink.harness.contracts.effects import (
+from weaklink.apps.sweep.effects.profiles import learn_profile
+from weaklink.apps.sweep.effects.records import (
     MAX_RECORDED_ROWS,
     ChangeKind,
     DeviationKind,
@@ -18,12 +17,8 @@ from weaklink.harness.contracts.effects import (
     TableChange,
     TableKey,
 )
-from weaklink.harness.contracts.scenarios import (
-    CaseRecord,
-    ClientReply,
-    RequestId,
-    RequestObservation,
-)
+from weaklink.apps.sweep.effects.reference import find_deviations, learn_reference
+from weaklink.apps.sweep.session_spec import CaseRecord, ClientReply, RequestId, RequestObservation
 from weaklink.harness.search.acceptance import AcceptedDeviation
 
 

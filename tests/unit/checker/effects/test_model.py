@@ -11,9 +11,9 @@ from tests.support.generators.effect_cases import GeneratedEffectCase
 from tests.support.oracles.effect_outcomes import SecondRequest
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.checker.effects.profiles import classify_with_controls, learn_profile, plan_control
-from weaklink.harness.contracts.effects import EffectOutcome
-from weaklink.harness.contracts.scenarios import CaseKind
+from weaklink.apps.sweep.effects.profiles import classify_with_controls, learn_profile, plan_control
+from weaklink.apps.sweep.effects.records import EffectOutcome
+from weaklink.apps.sweep.session_spec import CaseKind
 
 REQUIRED = (
     *map(str, (*Verb, *Traffic, *SecondRequest)),

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from random import Random
 
 from tests.support.builders.histories import MS, build_history, ok_op
-from weaklink.checker.run.list_growth import has_stopped_growing
+from weaklink.apps.services.checkers.list_growth import has_stopped_growing
 
 CALLS = build_history(*(ok_op(10 * i, 10 * i + 1, 0, "add", i) for i in range(100))).calls
 

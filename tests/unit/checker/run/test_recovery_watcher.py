@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
+from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
-from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.base.durations import MS, SECOND

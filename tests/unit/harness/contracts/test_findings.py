@@ -7,15 +7,11 @@ import re
 
 import pytest
 
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, list_source_files
 from weaklink.harness.contracts.findings import DEFAULT_REMEDIES, Finding, FindingCode
 from weaklink.harness.contracts.gaps import GapCode
 
-SOURCES = {
-    path.relative_to(ROOT): path.read_text()
-    for package in ("checker", "harness", "nemesis", "systems", "workloads")
-    for path in sorted((ROOT / package).rglob("*.py"))
-}
+SOURCES = {path.relative_to(ROOT): path.read_text() for path in list_source_files()}
 
 
 def results_without_findings(source: str) -> list[int]:

@@ -8,8 +8,11 @@ import h11
 import pytest
 
 from tests.support.fakes.intercepted_connection import FakeConnection
+from weaklink.apps.intercept.interceptor import Forwarding
+from weaklink.apps.intercept.protocols.decoder import Request
+from weaklink.apps.intercept.request_faults import AffectedRequest
+from weaklink.apps.intercept.step_tracker import StepOccurrence
 from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
-from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.steps import (
     REPEATABLE_EFFECTS,
     Step,
@@ -18,9 +21,6 @@ from weaklink.harness.contracts.steps import (
     StepKind,
     StepReached,
 )
-from weaklink.harness.injection.interceptor import Forwarding
-from weaklink.harness.injection.step_tracker import StepOccurrence
-from weaklink.harness.protocols.decoder import Request
 
 STATUS, RESET, DELAY, LOSE, FRAGMENT, HOLD = REPEATABLE_EFFECTS
 GET = b"GET /a?token=secret HTTP/1.1\r\nhOsT:  x \r\n\r\n"

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.support.fakes.intercepted_connection import FakeConnection
+from weaklink.apps.intercept.interceptor import Interceptor
+from weaklink.apps.intercept.repetition import LONG_ROUNDS
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
-from weaklink.harness.injection.interceptor import Interceptor
-from weaklink.harness.injection.repetition import LONG_ROUNDS
 
 HEAD = b"POST /a HTTP/1.1\r\nHost: api\r\n"
 POST = HEAD + b"Content-Length: 6\r\n\r\nsecret"

@@ -11,19 +11,19 @@ import yaml
 from msgspec.structs import replace
 
 from tests.support.paths import ROOT
-from weaklink.harness.base.json_path import select_path
-from weaklink.harness.history.op import FAIL, INFO, OK, invoke
-from weaklink.harness.properties.assessment import Assessment
-from weaklink.harness.properties.evaluations import (
+from weaklink.apps.services.properties.assessment import Assessment
+from weaklink.apps.services.properties.evaluations import (
     Evaluation,
     EvaluationPhase,
     QueryAnswer,
     QueryLookup,
 )
-from weaklink.harness.properties.expectations import assess_evaluation
-from weaklink.harness.properties.operations import OperationLog
-from weaklink.harness.properties.result_shapes import find_matching_path
-from weaklink.harness.properties.syntax import QueryProperty, parse_properties
+from weaklink.apps.services.properties.expectations import assess_evaluation
+from weaklink.apps.services.properties.operations import OperationLog
+from weaklink.apps.services.properties.result_shapes import find_matching_path
+from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
+from weaklink.harness.base.json_path import select_path
+from weaklink.harness.history.op import FAIL, INFO, OK, invoke
 
 EACH = {"contains_each": "{order.id}"}
 NOTHING = QueryAnswer()

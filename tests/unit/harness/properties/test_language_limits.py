@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from weaklink.apps.services.properties.language_limits import PYTHON_HINT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.properties.language_limits import PYTHON_HINT
 from weaklink.harness.runner.building.build import load_built_plan
 
 

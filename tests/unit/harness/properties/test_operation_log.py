@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from weaklink.apps.services.properties.operations import OperationLog, select_field
 from weaklink.harness.history.op import NEMESIS, Op
-from weaklink.harness.properties.operations import OperationLog, select_field
 
 
 @pytest.mark.parametrize(("state", "undone"), [("installed", [1, 2, 3]), ("skipped", [])])

@@ -12,7 +12,7 @@ from pamqp.header import ContentHeader
 
 from tests.support.conversations import Chunk, Transcript
 from tests.support.seeds import Seeds
-from weaklink.harness.protocols import amqp
+from weaklink.apps.intercept.protocols import amqp
 
 CONTENT = (ContentHeader(body_size=4), ContentBody(b"ab"), ContentBody(b"cd"))
 

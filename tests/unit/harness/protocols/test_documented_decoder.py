@@ -7,8 +7,8 @@ import pytest
 
 from tests.support.conversations import Transcript
 from tests.support.paths import ROOT
-from weaklink.harness.protocols import connection
-from weaklink.harness.protocols.registry import DECODERS
+from weaklink.apps.intercept.protocols import connection
+from weaklink.apps.intercept.protocols.registry import DECODERS
 
 
 @pytest.mark.parametrize("chunk_size", [1, 100])

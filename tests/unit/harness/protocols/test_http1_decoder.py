@@ -7,7 +7,7 @@ import h11
 import pytest
 
 from tests.support.conversations import Transcript
-from weaklink.harness.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.decoder import Request
 
 GET = b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

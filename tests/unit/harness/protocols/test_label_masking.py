@@ -2,8 +2,8 @@
 
 import pytest
 
+from weaklink.apps.intercept.protocols.labels import mask_identifiers
 from weaklink.harness.base.log import redacting
-from weaklink.harness.protocols.labels import mask_identifiers
 
 
 @pytest.mark.parametrize(

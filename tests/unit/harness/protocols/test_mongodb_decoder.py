@@ -7,7 +7,7 @@ import bson
 import pytest
 
 from tests.support.conversations import Chunk, Transcript
-from weaklink.harness.protocols.decoder import SharedTable
+from weaklink.apps.intercept.protocols.decoder import SharedTable
 
 Document = dict[str, Any]
 MORE_TO_COME = 2

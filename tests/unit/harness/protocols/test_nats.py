@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from tests.support.conversations import Chunk, Transcript
-from weaklink.harness.protocols.nats import MAX_INBOXES
+from weaklink.apps.intercept.protocols.nats import MAX_INBOXES
 
 
 def decode(*chunks: Chunk) -> Transcript:

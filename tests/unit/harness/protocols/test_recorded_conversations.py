@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.conversations import RECORDINGS, Chunk, Transcript, load_recording
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.harness.protocols.registry import DECODERS
+from weaklink.apps.intercept.protocols.registry import DECODERS
 
 END = [(True, b""), (False, b"")]
 pytestmark = pytest.mark.parametrize("protocol", [decoder.name for decoder in DECODERS])

@@ -5,7 +5,7 @@ import hashlib
 import pytest
 
 from tests.support.conversations import Transcript
-from weaklink.harness.protocols.decoder import SharedTable
+from weaklink.apps.intercept.protocols.decoder import SharedTable
 
 
 def command(*words: str) -> bytes:

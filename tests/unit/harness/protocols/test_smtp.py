@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.conversations import Transcript
-from weaklink.harness.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.decoder import Request
 
 GREETING = [(False, b"220 hi\r\n"), (True, b"EHLO a\r\n"), (False, b"250-b\r\n250 PIPELINING\r\n")]
 ENVELOPE = b"MAIL FROM:<a@example.com>\r\nRCPT TO:<b@example.com>\r\n"

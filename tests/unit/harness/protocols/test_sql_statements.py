@@ -2,8 +2,8 @@
 
 import pytest
 
-from weaklink.harness.protocols.decoder import Request
-from weaklink.harness.protocols.sql import Quoting, SqlSession, parse_statements
+from weaklink.apps.intercept.protocols.decoder import Request
+from weaklink.apps.intercept.protocols.sql import Quoting, SqlSession, parse_statements
 
 SECRET = "from zzz; zzz; update zzz"
 

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.apps.services.report.item_sequence import follow_affected_item
+from weaklink.apps.services.report.sequence_format import ItemSequence
+from weaklink.apps.services.stubs.calls import StubCall, encode_stub_call
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.stub_calls import StubCall, encode_stub_call
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke, ok
-from weaklink.harness.report.item_sequence import follow_affected_item
-from weaklink.harness.report.sequence_format import ItemSequence
 from weaklink.harness.store.node_logs import LogLine
 
 ORDERS = range(1, 31)

@@ -12,7 +12,7 @@ from tests.support.sweep_findings import (
     make_result,
     missing,
 )
-from weaklink.harness.contracts.effects import (
+from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Deviation,
     DeviationKind,
@@ -21,7 +21,17 @@ from weaklink.harness.contracts.effects import (
     TableChange,
     TableKey,
 )
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep.findings import find_routine_tables, group_findings
+from weaklink.apps.sweep.report.finding_text import LINE_WIDTH, RACE_NOTE
+from weaklink.apps.sweep.report.request_diagram import build_diagram, list_arrows
+from weaklink.apps.sweep.report.sweep_report import (
+    SweepReport,
+    format_text,
+    list_junit_tests,
+    render_page,
+)
+from weaklink.apps.sweep.result import CaseResult
+from weaklink.apps.sweep.session_spec import (
     CaseKind,
     CaseRecord,
     ClientReply,
@@ -30,17 +40,7 @@ from weaklink.harness.contracts.scenarios import (
     RequestSummary,
 )
 from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepKind
-from weaklink.harness.report.finding_text import LINE_WIDTH, RACE_NOTE
-from weaklink.harness.report.request_diagram import build_diagram, list_arrows
-from weaklink.harness.report.sweep_report import (
-    SweepReport,
-    format_text,
-    list_junit_tests,
-    render_page,
-)
 from weaklink.harness.search.acceptance import AcceptedFindings
-from weaklink.harness.sweep.findings import find_routine_tables, group_findings
-from weaklink.harness.sweep.result import CaseResult
 
 
 def exchange(label: str, kind: StepKind = StepKind.WRITE, status: str = "") -> list[StepEvent]:

@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.intercepted_connection import FakeConnection
+from weaklink.apps.sweep.scenario.messages import count_messages, find_outgoing_messages
+from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.contracts.steps import (
     CLIENTS,
     RequestRule,
@@ -13,8 +15,6 @@ from weaklink.harness.contracts.steps import (
     StepEvent,
     StepKind,
 )
-from weaklink.harness.scenario.messages import count_messages, find_outgoing_messages
-from weaklink.harness.scenario.stores.ignored import IgnoreRules
 
 
 def make_event(

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from weaklink.checker.effects.reference import find_deviations, learn_reference
-from weaklink.harness.contracts.effects import (
+from weaklink.apps.services.stubs.calls import StubCall
+from weaklink.apps.sweep.effects.records import (
     CURRENT_TIME,
     ChangeKind,
     Effects,
@@ -20,16 +20,16 @@ from weaklink.harness.contracts.effects import (
     TableChange,
     TableKey,
 )
-from weaklink.harness.contracts.stub_calls import StubCall
-from weaklink.harness.scenario.stores.changes import TableComparer
-from weaklink.harness.scenario.stores.discovery import StoreInventory
-from weaklink.harness.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.scenario.stores.observer import StoreObserver
-from weaklink.harness.scenario.stores.sqlite import LocalSqliteSource, SqliteReader
-from weaklink.harness.scenario.stores.stubs import StubReader
-from weaklink.harness.scenario.stores.tables import EMPTY_TABLE, TableContents, count_rows
-from weaklink.harness.scenario.stores.times import TimeFrame
-from weaklink.harness.scenario.stores.values import ValueFormatter
+from weaklink.apps.sweep.effects.reference import find_deviations, learn_reference
+from weaklink.apps.sweep.scenario.stores.changes import TableComparer
+from weaklink.apps.sweep.scenario.stores.discovery import StoreInventory
+from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
+from weaklink.apps.sweep.scenario.stores.observer import StoreObserver
+from weaklink.apps.sweep.scenario.stores.sqlite import LocalSqliteSource, SqliteReader
+from weaklink.apps.sweep.scenario.stores.stubs import StubReader
+from weaklink.apps.sweep.scenario.stores.tables import EMPTY_TABLE, TableContents, count_rows
+from weaklink.apps.sweep.scenario.stores.times import TimeFrame
+from weaklink.apps.sweep.scenario.stores.values import ValueFormatter
 
 START = datetime(2026, 1, 10, 12, tzinfo=UTC)
 MONTH = timedelta(days=30)

@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.sweep_findings import REQUEST, accept_results, make_report, make_result, missing
+from weaklink.apps.sweep.accept import FindingSelection, update_accepted_file
+from weaklink.apps.sweep.effects.records import ChangeKind, DeviationKind, TableKey
+from weaklink.apps.sweep.result import CaseResult, SweepState
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.harness.contracts.effects import ChangeKind, DeviationKind, TableKey
 from weaklink.harness.runner.plans.plan_loader import list_plans_in
 from weaklink.harness.search.acceptance import AcceptedFindings, SweepScope
 from weaklink.harness.search.accepted_file import load_accepted, save_accepted
 from weaklink.harness.store.run_directory import write_json
-from weaklink.harness.sweep.accept import FindingSelection, update_accepted_file
-from weaklink.harness.sweep.result import CaseResult, SweepState
 
 AUDIT = missing("audit")
 KNOWN = make_result(AUDIT, missing("feed", 2), code="property-empty")

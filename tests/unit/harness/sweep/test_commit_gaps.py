@@ -2,9 +2,9 @@
 
 import pytest
 
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.effects import ChangeKind, TableChange, TableKey
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep.commit_gaps import find_commit_gaps
+from weaklink.apps.sweep.effects.records import ChangeKind, TableChange, TableKey
+from weaklink.apps.sweep.session_spec import (
     ClientReply,
     CommitSample,
     RequestId,
@@ -12,7 +12,7 @@ from weaklink.harness.contracts.scenarios import (
     ScenarioRecording,
     StoreCoverage,
 )
-from weaklink.harness.sweep.commit_gaps import find_commit_gaps
+from weaklink.harness.base.durations import MS, SECOND
 
 
 @pytest.mark.parametrize(

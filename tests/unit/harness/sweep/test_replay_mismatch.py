@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.effects import ChangeKind, TableChange, TableKey
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep.effects.records import ChangeKind, TableChange, TableKey
+from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.session_spec import (
     CaseRecord,
     ClientReply,
     RecordedRequest,
@@ -14,7 +14,7 @@ from weaklink.harness.contracts.scenarios import (
     RequestObservation,
     ScenarioRecording,
 )
-from weaklink.harness.sweep.model import ScenarioModel
+from weaklink.harness.base.durations import SECOND
 
 FIRST = RequestId("command", "POST /speakers")
 SECOND_REQUEST = RequestId("command", "POST /invitations")

@@ -7,9 +7,17 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.effects import ChangeKind, TableChange, TableKey
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep import sweep_cases
+from weaklink.apps.sweep.effects.records import ChangeKind, TableChange, TableKey
+from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.options import SweepOptions
+from weaklink.apps.sweep.request_cases import (
+    list_request_cases,
+    mark_default_load_cases,
+    select_load_cases,
+)
+from weaklink.apps.sweep.selection import CaseSelection
+from weaklink.apps.sweep.session_spec import (
     CaseKind,
     CaseRecord,
     ClientReply,
@@ -18,17 +26,9 @@ from weaklink.harness.contracts.scenarios import (
     RequestObservation,
     ScenarioRecording,
 )
+from weaklink.apps.sweep.sweep_cases import SweepCase, SweepTargets
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
-from weaklink.harness.search import sweep_cases
-from weaklink.harness.search.sweep_cases import SweepCase, SweepTargets
-from weaklink.harness.sweep.model import ScenarioModel
-from weaklink.harness.sweep.options import SweepOptions
-from weaklink.harness.sweep.request_cases import (
-    list_request_cases,
-    mark_default_load_cases,
-    select_load_cases,
-)
-from weaklink.harness.sweep.selection import CaseSelection
 
 
 def exchange(step: Step, kind: StepKind = StepKind.WRITE) -> list[StepEvent]:

@@ -13,13 +13,10 @@ from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
 from tests.support.sweep_findings import make_case
-from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.effects import ChangeKind, RowChange, TableChange, TableKey
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep.effects.records import ChangeKind, RowChange, TableChange, TableKey
+from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, VALUE_CONTROLS, CaseScheduler, SweepTask
+from weaklink.apps.sweep.session_spec import (
     CaseRecord,
     ClientReply,
     ControlSpec,
@@ -29,15 +26,13 @@ from weaklink.harness.contracts.scenarios import (
     ScenarioRecording,
     StartMode,
 )
-from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus, SweepTargets
+from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.sweep.model import ScenarioModel
-from weaklink.harness.sweep.scheduler import (
-    REFERENCE_RUNS,
-    VALUE_CONTROLS,
-    CaseScheduler,
-    SweepTask,
-)
 
 ORDER = RequestId("test", "POST /orders")
 REFUND = RequestId("test", "POST /refunds")

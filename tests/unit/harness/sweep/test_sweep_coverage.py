@@ -12,11 +12,20 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.sweep_findings import REQUEST, make_case
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, UserError
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.effects import ChangeKind, RowChange, TableChange, TableKey
-from weaklink.harness.contracts.scenarios import (
+from weaklink.apps.sweep.coverage import CoverageTable
+from weaklink.apps.sweep.effects.records import ChangeKind, RowChange, TableChange, TableKey
+from weaklink.apps.sweep.extent import SweepExtent
+from weaklink.apps.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage
+from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.result import (
+    CaseResult,
+    SweepResult,
+    SweepState,
+    load_sweep_state,
+    write_sweep_reports,
+)
+from weaklink.apps.sweep.scenario_gaps import find_scenario_gaps
+from weaklink.apps.sweep.session_spec import (
     CaseRecord,
     ClientReply,
     RecordedRequest,
@@ -25,24 +34,15 @@ from weaklink.harness.contracts.scenarios import (
     ScenarioRecording,
     StoreCoverage,
 )
+from weaklink.apps.sweep.sweep_cases import SweepStatus
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, UserError
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.executors.execution import error_result
-from weaklink.harness.search.sweep_cases import SweepStatus
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.sweep.coverage import CoverageTable
-from weaklink.harness.sweep.extent import SweepExtent
-from weaklink.harness.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage
-from weaklink.harness.sweep.model import ScenarioModel
-from weaklink.harness.sweep.result import (
-    CaseResult,
-    SweepResult,
-    SweepState,
-    load_sweep_state,
-    write_sweep_reports,
-)
-from weaklink.harness.sweep.scenario_gaps import find_scenario_gaps
 
 POST = StepEvent(Step(CLIENTS, "api", REQUEST.label), StepKind.WRITE, 1, protocol="http")
 INSERT = StepEvent(Step("api", "db", "INSERT INTO orders"), StepKind.WRITE, 1, protocol="postgres")

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.compose_files import require_compose
+from weaklink.apps.compose.commands import parse_service_command
+from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, ContainerProject
+from weaklink.apps.compose.options import ComposeOptions
+from weaklink.apps.compose.system import ComposeSystem
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.contracts.containers import COMMAND_CONTAINER, ContainerProject
-from weaklink.systems.compose.commands import parse_service_command
-from weaklink.systems.compose.options import ComposeOptions
-from weaklink.systems.compose.system import ComposeSystem
 
 COMPOSE = """
 services:

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from weaklink.apps.compose import isolation
+from weaklink.apps.compose.loader import ComposeModel
 from weaklink.harness.plan.external_references import find_server_hosts
-from weaklink.systems.compose import isolation
-from weaklink.systems.compose.loader import ComposeModel
 
 
 def make_model(**services: dict[str, Any]) -> ComposeModel:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from weaklink.systems.compose.loader import ComposeModel
-from weaklink.systems.compose.servers import find_endpoint, find_project_logins
+from weaklink.apps.compose.loader import ComposeModel
+from weaklink.apps.compose.servers import find_endpoint, find_project_logins
 
 MODEL = ComposeModel("shop")
 

@@ -11,10 +11,10 @@ import yaml
 
 from tests.support.compose_files import build_compose_system, require_compose
 from tests.support.options import option_errors
-from weaklink.harness.contracts.containers import StartCondition
+from weaklink.apps.compose.container_spec import StartCondition
+from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
+from weaklink.apps.compose.system import ComposeSystem
 from weaklink.harness.drivers.live.checkpoints import CheckpointError
-from weaklink.harness.drivers.live.containers.checkpoints import check_memory_mounts
-from weaklink.systems.compose.system import ComposeSystem
 
 FILE = Path("compose.yaml")
 SHOP = {

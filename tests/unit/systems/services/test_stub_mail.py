@@ -5,8 +5,8 @@ from email.message import EmailMessage
 import msgspec
 import pytest
 
-from weaklink.harness.contracts.stub_calls import StubMail
-from weaklink.systems.services.stub_mail import parse_mail
+from weaklink.apps.services.stubs.calls import StubMail
+from weaklink.apps.services.stubs.mail import parse_mail
 
 
 def test_multipart_mail_is_decoded() -> None:

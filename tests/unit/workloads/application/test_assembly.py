@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from weaklink.apps.services.workload.assembly import ApplicationWorkload, select_client_service
 from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.systems.services.service_options import ServicesOptions
 from weaklink.systems.services.system import ServicesSystem
-from weaklink.workloads.application.assembly import ApplicationWorkload, select_client_service
 
 SERVICES = {
     "db": "postgres",

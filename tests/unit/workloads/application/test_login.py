@@ -12,6 +12,11 @@ from typing import Any, NamedTuple
 import httpx
 import pytest
 
+from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
+from weaklink.apps.services.workload.login import SessionKeeper, log_in
+from weaklink.apps.services.workload.operations import ServiceClient
+from weaklink.apps.services.workload.queries import send_query
+from weaklink.apps.services.workload.sampler import OperationSampler
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.http_session import HttpSession
@@ -23,12 +28,7 @@ from weaklink.harness.client.service_request import RequestSender
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.properties.syntax import QueryProperty, parse_properties
 from weaklink.systems.services.commands import capture_command
-from weaklink.workloads.application.login import SessionKeeper, log_in
-from weaklink.workloads.application.operations import ServiceClient
-from weaklink.workloads.application.queries import send_query
-from weaklink.workloads.application.sampler import OperationSampler
 
 TARGET = RequestTarget(NodeAddress("n1", "127.0.0.1", {"client": 1}), "", capture_command)
 LOGIN = {"post": "/login", "capture": {"key": "key"}}

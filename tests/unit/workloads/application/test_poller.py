@@ -13,8 +13,11 @@ from msgspec.structs import replace
 
 from tests.support.fakes.virtual_time import VirtualTimeSelector
 from tests.support.seeds import Seeds
+from weaklink.apps.services.checkers.properties import PropertyChecker
+from weaklink.apps.services.properties.syntax import parse_properties
+from weaklink.apps.services.properties.watch_periods import apply_default_periods
+from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.checker.base.budget import default_budget
-from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.client.http_query import QueryError
 from weaklink.harness.client.requests import QueryFailure, QueryResult, ServiceRequest
@@ -22,9 +25,6 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
-from weaklink.harness.properties.syntax import parse_properties
-from weaklink.harness.properties.watch_periods import apply_default_periods
-from weaklink.workloads.application.poller import PropertyPoller
 
 ERROR = ConnectionError("refused")
 DECLARED = QueryError("busy", QueryFailure.DECLARED)

@@ -15,6 +15,10 @@ import pytest
 import yaml
 
 from tests.support.builders.programs import option_errors
+from weaklink.apps.services.workload.login import SessionKeeper
+from weaklink.apps.services.workload.operations import ServiceClient
+from weaklink.apps.services.workload.queries import send_query
+from weaklink.apps.services.workload.sampler import OperationSampler
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import convert_options, raise_errors
@@ -28,10 +32,6 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.systems.services.commands import capture_command
-from weaklink.workloads.application.login import SessionKeeper
-from weaklink.workloads.application.operations import ServiceClient
-from weaklink.workloads.application.queries import send_query
-from weaklink.workloads.application.sampler import OperationSampler
 
 Responses = bytes | Mapping[str, bytes]  # One response, or one for each HTTP path.
 

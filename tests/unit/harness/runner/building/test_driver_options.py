@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanDeprecationWarning, PlanError
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.contracts.driver import select_options
 from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions, NetworkBackend
-from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan

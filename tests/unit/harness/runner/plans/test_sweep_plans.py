@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.compose_files import observe_declarations
+from weaklink.apps.compose import compose_trial
+from weaklink.apps.compose.containers.compose_command import find_compose
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
-from weaklink.harness.drivers.live.containers.compose_command import find_compose
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.applications import compose_trial
 from weaklink.harness.runner.building.build import build_plan, load_plan
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, build_plans, load_sweep_plan
 

@@ -15,24 +15,24 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorkloadCodeError
-from weaklink.harness.history.op import invoke
-from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
-from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
-from weaklink.harness.properties.functions import EvaluationContext, assess_function
-from weaklink.harness.properties.operations import OperationLog
-from weaklink.harness.properties.syntax import PythonProperty
-from weaklink.workloads.application.login import LoginStep
-from weaklink.workloads.application.queries import QueryExecutor
-from weaklink.workloads.application.users.api import Indeterminate, User
-from weaklink.workloads.application.users.client import UserClientFactory
-from weaklink.workloads.application.users.property_run import (
+from weaklink.apps.services.properties.assessment import Assessment, AssessmentStatus
+from weaklink.apps.services.properties.evaluations import Evaluation, EvaluationPhase
+from weaklink.apps.services.properties.functions import EvaluationContext, assess_function
+from weaklink.apps.services.properties.operations import OperationLog
+from weaklink.apps.services.properties.syntax import PythonProperty
+from weaklink.apps.services.workload.login import LoginStep
+from weaklink.apps.services.workload.queries import QueryExecutor
+from weaklink.apps.services.workload.users.api import Indeterminate, User
+from weaklink.apps.services.workload.users.client import UserClientFactory
+from weaklink.apps.services.workload.users.property_run import (
     PropertyEvaluator,
     PropertyRun,
     PropertyTarget,
 )
-from weaklink.workloads.application.users.session import ServiceUrls
+from weaklink.apps.services.workload.users.session import ServiceUrls
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import WorkloadCodeError
+from weaklink.harness.history.op import invoke
 
 PROPERTY = PythonProperty("stored", "shop:stored")
 URLS = ServiceUrls("api1", "http://api", {"api1": "http://api"}, {"api": ["api1"]})

@@ -4,9 +4,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from weaklink.apps.compose.containers.project import BUILD_ATTEMPTS, EngineProject
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.containers.project import BUILD_ATTEMPTS, EngineProject
 
 
 @pytest.mark.parametrize(

@@ -8,12 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.apps.compose.containers.engine_address import EngineAddress, find_engine_address
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.containers.engine_address import (
-    EngineAddress,
-    find_engine_address,
-)
 
 
 def test_docker_host_overrides_the_context(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.live.containers.helper_main import clear, mirror
+from weaklink.apps.compose.containers.helper_main import clear, mirror
 
 
 @pytest.fixture

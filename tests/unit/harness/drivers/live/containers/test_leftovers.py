@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.drivers.live.containers.leftovers import select_dead_projects
+from weaklink.apps.compose.containers.leftovers import select_dead_projects
 
 LABELS = {"weaklink.project": "weaklink-0123456789ab", "weaklink.created": "1000"}
 NODE = {"Labels": {**LABELS, "weaklink.node": "api1"}, "State": "running", "Status": "Up"}

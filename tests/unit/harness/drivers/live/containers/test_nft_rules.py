@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.drivers.live.containers.nft_rules import format_redirects, format_table
+from weaklink.apps.compose.containers.nft_rules import format_redirects, format_table
 
 
 def test_only_allowed_addresses_are_accepted_before_the_rejection() -> None:

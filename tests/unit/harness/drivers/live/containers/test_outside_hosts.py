@@ -6,9 +6,9 @@ import socket
 
 import pytest
 
-from weaklink.harness.drivers.live.certificates import RunAuthority
-from weaklink.harness.drivers.live.containers.ca_bundles import is_ca_bundle
-from weaklink.harness.drivers.live.containers.helper_main import NameServer
+from weaklink.apps.compose.containers.ca_bundles import is_ca_bundle
+from weaklink.apps.compose.containers.helper_main import NameServer
+from weaklink.apps.intercept.certificates import RunAuthority
 
 
 def encode_query(name: str) -> bytes:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.live.containers.helper_main import hash_tree
+from weaklink.apps.compose.containers.helper_main import hash_tree
 from weaklink.harness.drivers.live.file_snapshots import FileSnapshot, SnapshotWriter
 
 pytestmark = pytest.mark.linux

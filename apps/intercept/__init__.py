@@ -1,0 +1,1 @@
+"""Decode the requests between services, and inject faults into single requests."""

@@ -1,0 +1,1 @@
+"""Test an application through its own operations, properties and stubs."""

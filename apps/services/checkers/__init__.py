@@ -1,0 +1,1 @@
+"""Check the outcomes of custom operations, and the results of properties."""

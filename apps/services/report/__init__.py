@@ -1,0 +1,1 @@
+"""Show what happened to the order or job that violates a property."""

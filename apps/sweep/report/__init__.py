@@ -1,0 +1,1 @@
+"""Show the cases, findings and coverage of a sweep."""

@@ -1,0 +1,142 @@
+"""Turn the tasks of a sweep into the plans of runs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.request_cases import make_case_spec
+from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, SweepTask
+from weaklink.apps.sweep.session_spec import FIRST_CHECKPOINT, SessionSpec, StartMode
+from weaklink.apps.sweep.sweep_cases import SweepCase, make_case_plan
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
+from weaklink.harness.contracts.steps import StepEffect
+from weaklink.harness.plan.schema import COMMAND, Plan, dump_plan
+from weaklink.harness.runner.reproduction.repro_command import format_sweep_command
+from weaklink.harness.search.case_source import PlannedRun
+
+# A session ends automatically. These limits only determine when its worker is given up.
+_LIVE_TIME_LIMIT = 600 * SECOND
+_LONG_TIME_LIMIT = 3600 * SECOND
+
+
+class RunPlanner:
+    """Derives the runs of a sweep, and saves the plans that reproduce them in `directory`.
+
+    Args:
+        plan: The plan without faults.
+        effect_timeout: How long a case waits for the step of a second fault.
+
+    Attributes:
+        checkpoint_store: As in `SessionSpec`, like `has_checks`.
+    """
+
+    def __init__(
+        self, plan: Plan, results_dir: Path, directory: Path, effect_timeout: Nanos
+    ) -> None:
+        self.plan = plan
+        self._results_dir = results_dir
+        self._directory = directory
+        self._effect_timeout = effect_timeout
+        self.checkpoint_store = ""
+        self.has_checks = False
+        # These did not pass before. They are kept, because they now show that a fix works.
+        self._earlier_plans = set(directory.glob("*.yaml"))
+
+    def plan_load_recording(self) -> PlannedRun:
+        """Return the run of the whole workload without faults."""
+        return self._save(self.plan, "no-faults")
+
+    def plan_recording(self, spec: SessionSpec) -> PlannedRun:
+        """Return the run that records the scenario."""
+        spec = replace(spec, checkpoint_store=self.checkpoint_store)
+        return self._save_session(self.plan, spec, "recording")
+
+    def plan_task(self, task: SweepTask, model: ScenarioModel) -> PlannedRun:
+        """Return the run of a task."""
+        if task.request is None:
+            return self._plan_load_case(task)
+
+        checkpoints = {
+            StartMode.REPLAY: model.recorded[task.request].checkpoint,
+            StartMode.RESTORE: FIRST_CHECKPOINT,
+            StartMode.FRESH: "",
+        }
+        spec = SessionSpec(
+            task.request,
+            case=make_case_spec(task.case, self._effect_timeout) if task.case else None,
+            control=task.control,
+            profile=model.profiles[task.request] if task.case or task.control else None,
+            facts=model.recording.facts,
+            checkpoint_store=self.checkpoint_store if checkpoints[task.mode] else "",
+            checkpoint=checkpoints[task.mode],
+            start=task.mode,
+            has_checks=self.has_checks,
+            advances_sequences=task.number == REFERENCE_RUNS,
+        )
+
+        if task.case is None:
+            # With other seeds than the cases, a random ID does not look like a constant.
+            plan = replace(self.plan, seed=self.plan.seed + task.number)
+            position = list(model.recorded).index(task.request) + 1
+            run = self._save_session(plan, spec, f"request-{position}-{task.mode}-{task.number}")
+            return replace(run, is_screening=True)
+
+        run = self._save_session(replace(self.plan, title=str(task.case)), spec, task.case.key)
+        if spec.checkpoint:
+            self.discard(run.plan)  # Its references are valid only for this sweep's checkpoints.
+            run = replace(run, command=self._format_case_command(task.case))
+        return replace(run, saves_known_failure=True)
+
+    def discard(self, plan: Plan) -> None:
+        """Delete the file of a run that the user will not need to reproduce."""
+        assert plan.path is not None
+        if plan.path not in self._earlier_plans:
+            plan.path.unlink(missing_ok=True)
+
+    def _plan_load_case(self, task: SweepTask) -> PlannedRun:
+        assert task.case is not None
+        plan = make_case_plan(self.plan, task.case)
+        if task.is_second_attempt:
+            plan = replace(plan, time_limit=plan.time_limit + self.plan.time_limit)
+        # A request that is only held is the best explanation of a failure.
+        only_holds = [placed.fault.effect for placed in task.case.faults] == [StepEffect.HOLD]
+        return replace(self._save(plan, task.case.key), saves_known_failure=only_holds)
+
+    def _format_case_command(self, case: SweepCase) -> str:
+        """Return the command that records the scenario again, and then runs only this case."""
+        assert case.request is not None
+        options = ["--request", case.request.label, "--case", case.key]
+        if len(case.faults) > 1:
+            options += ["--case", replace(case, faults=case.faults[:1]).key]
+        if len(case.faults) > 1 or case.faults[0].fault.effect.is_hold:
+            options += ["--depth", "2"]
+        if INTERACTIVE_COMMAND in self.plan.workload.options.get(COMMAND, ())[:1]:
+            options.insert(0, "--interactive")
+        return format_sweep_command(
+            self._save(self.plan, "scenario").plan, options, self._results_dir
+        )
+
+    def _save_session(self, plan: Plan, spec: SessionSpec, stem: str) -> PlannedRun:
+        """Save a plan that starts a new system, and return the run that uses the checkpoints."""
+        is_long = plan.driver.deterministic or spec.is_interactive
+        plan = replace(plan, time_limit=_LONG_TIME_LIMIT if is_long else _LIVE_TIME_LIMIT)
+        fresh = replace(spec, checkpoint_store="", checkpoint="", start=StartMode.FRESH)
+        run = self._save(_add_session(plan, fresh), stem)
+        return replace(run, plan=_add_session(run.plan, spec))
+
+    def _save(self, plan: Plan, stem: str) -> PlannedRun:
+        path = self._directory / f"{stem}.yaml"
+        ensure_inside(self._results_dir, path)
+        self._directory.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
+        return PlannedRun(replace(plan, path=path), is_minimal=True, is_cancelable=True)
+
+
+def _add_session(plan: Plan, spec: SessionSpec) -> Plan:
+    return replace(plan, sweep_session=msgspec.json.encode(spec).decode())
