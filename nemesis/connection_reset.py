@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec import UNSET, UnsetType
 
+from weaklink.apps.intercept.steps import StepEffect
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import (
@@ -20,7 +21,6 @@ from weaklink.harness.contracts.nemesis import (
     DisruptRequests,
     HealLinks,
 )
-from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
 from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import STEP_TRIGGER_PREFIX
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, convert_options, options_type
@@ -31,7 +32,6 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     find_fault_kind,
 )
-from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.generator.threads import PackageThread

@@ -9,6 +9,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
 from weaklink.harness.contracts.nemesis import (
@@ -19,7 +20,6 @@ from weaklink.harness.contracts.nemesis import (
     DisruptRequests,
     HealLinks,
 )
-from weaklink.harness.contracts.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target

@@ -25,11 +25,7 @@ from weaklink.apps.intercept.protocols.decoder import MAX_TABLE_SIZE, ErrorScope
 from weaklink.apps.intercept.protocols.http1 import Http1Decoder
 from weaklink.apps.intercept.repetition import Repetition, RepetitionPort, WriteBarrier
 from weaklink.apps.intercept.step_tracker import StepOccurrence, StepTracker
-from weaklink.apps.intercept.tls_termination import EncryptedCopy, TlsBridge
-from weaklink.apps.intercept.traffic_log import label_position
-from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
-from weaklink.harness.contracts.steps import (
+from weaklink.apps.intercept.steps import (
     DELIVERY_PREFIX,
     EMPTY_REPLY_SUFFIX,
     OTHER_PROTOCOL,
@@ -38,6 +34,10 @@ from weaklink.harness.contracts.steps import (
     StepEffect,
     StepKind,
 )
+from weaklink.apps.intercept.tls_termination import EncryptedCopy, TlsBridge
+from weaklink.apps.intercept.traffic_log import label_position
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 
 # A short message in an unknown protocol can look like the beginning of a known one.
 DETECTION_TIMEOUT = 200 * MS

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from weaklink.apps.intercept.request_faults import InterceptionReport
+from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import DirectedLink
-from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:

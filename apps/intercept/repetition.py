@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Protocol
 
 from weaklink.apps.intercept.protocols.decoder import Request, UndecodableError
+from weaklink.apps.intercept.steps import Step
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.steps import Step
 
 REPLY_BODY_TIMEOUT = SECOND  # A stream never ends, and neither does a large reply while it is held.
 LONG_ROUNDS = (300 * MS,) * 3  # These let the slower copy open its connections.

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 import msgspec
 from msgspec import Struct
 
+from weaklink.apps.intercept.steps import RENAMED_EFFECTS, StepEffect, StepEvent, StepReached
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.steps import RENAMED_EFFECTS, StepEffect, StepEvent, StepReached
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import AFFECTED_REQUEST_F, WATCH, Op, observation
 

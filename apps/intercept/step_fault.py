@@ -9,6 +9,16 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.apps.intercept.http_fault import DEFAULT_STATUS, TRANSIENT_STATUSES
+from weaklink.apps.intercept.steps import (
+    DEFAULT_GRACE_PERIOD,
+    DISK,
+    DISK_DESCRIPTIONS,
+    REPEAT_DURATION,
+    REPEATABLE_EFFECTS,
+    Step,
+    StepEffect,
+    StepFault,
+)
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
@@ -24,16 +34,6 @@ from weaklink.harness.contracts.nemesis import (
     PowerFailure,
     StartNode,
     TerminateNode,
-)
-from weaklink.harness.contracts.steps import (
-    DEFAULT_GRACE_PERIOD,
-    DISK,
-    DISK_DESCRIPTIONS,
-    REPEAT_DURATION,
-    REPEATABLE_EFFECTS,
-    Step,
-    StepEffect,
-    StepFault,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op

@@ -20,11 +20,7 @@ from weaklink.apps.intercept.request_faults import (
     BrokenConnection,
     InterceptionReport,
 )
-from weaklink.apps.intercept.tls_termination import TlsTerminator
-from weaklink.apps.intercept.traffic_log import TrafficLog
-from weaklink.apps.services.stubs.calls import RunCertificate
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
-from weaklink.harness.contracts.steps import (
+from weaklink.apps.intercept.steps import (
     DISK,
     EMPTY_REPLY_SUFFIX,
     OTHER_PROTOCOL,
@@ -36,6 +32,10 @@ from weaklink.harness.contracts.steps import (
     StepOrigin,
     StepReached,
 )
+from weaklink.apps.intercept.tls_termination import TlsTerminator
+from weaklink.apps.intercept.traffic_log import TrafficLog
+from weaklink.apps.services.stubs.calls import RunCertificate
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.history.node_state import NodeId
 
 MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.

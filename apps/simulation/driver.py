@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from weaklink.apps.intercept.request_faults import InterceptionReport
+from weaklink.apps.intercept.steps import StepReached
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.simulation.controller_protocol import (
     USER_PYTHONPATH_VAR,
@@ -49,7 +50,6 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import ALL_ACTIONS, CLIENTS, DropLinks, ShapeLinks
-from weaklink.harness.contracts.steps import StepReached
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root

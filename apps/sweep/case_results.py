@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.records import Difference, EffectOutcome
 from weaklink.apps.sweep.result import CaseResult
@@ -14,7 +15,6 @@ from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.signature import FailureSignature
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from weaklink.apps.compose.compose_trial import observe_project
 from weaklink.apps.compose.container_spec import DATABASE_PROTOCOLS
 from weaklink.apps.compose.system import ComposeSystem
+from weaklink.apps.intercept.steps import StepEvent, StepKind
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.contracts.steps import StepEvent, StepKind
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 

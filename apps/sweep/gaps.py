@@ -9,12 +9,12 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from weaklink.apps.intercept.protocols.registry import DECODERS
+from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.steps import Step, StepEvent, StepKind
 from weaklink.harness.history.formatting import pluralize
 
 _WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Hashable, Sequence
 
+from weaklink.apps.intercept.steps import CLIENTS, StepEvent, StepKind
 from weaklink.apps.sweep.effects.outcomes import is_like
 from weaklink.apps.sweep.effects.profiles import learn_profile
 from weaklink.apps.sweep.effects.records import ChangeKind, TableKey
@@ -22,7 +23,6 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import DATASTORES
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
 from weaklink.harness.history.formatting import join_truncated
 
 

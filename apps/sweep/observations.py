@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import find_step_events
 from weaklink.apps.intercept.traffic import find_undecoded_traffic
 from weaklink.apps.sweep.session_spec import ScenarioRecording, find_scenario_records
-from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import RunResult

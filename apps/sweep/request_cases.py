@@ -8,14 +8,7 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.apps.sweep import sweep_cases
-from weaklink.apps.sweep.effects.outcomes import count_repeated_rows
-from weaklink.apps.sweep.model import ScenarioModel
-from weaklink.apps.sweep.scenario.traces import StepKey, generalize_labels, get_step_key
-from weaklink.apps.sweep.session_spec import CaseKind, CaseSpec, RequestId, RequestObservation
-from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepTargets
-from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.steps import (
+from weaklink.apps.intercept.steps import (
     CLIENTS,
     DELIVERY_PREFIX,
     DISK,
@@ -28,6 +21,13 @@ from weaklink.harness.contracts.steps import (
     StepFault,
     StepKind,
 )
+from weaklink.apps.sweep import sweep_cases
+from weaklink.apps.sweep.effects.outcomes import count_repeated_rows
+from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.scenario.traces import StepKey, generalize_labels, get_step_key
+from weaklink.apps.sweep.session_spec import CaseKind, CaseSpec, RequestId, RequestObservation
+from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepTargets
+from weaklink.harness.base.durations import MS, Nanos
 
 MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
 BRIEF_DURATION = 100 * MS

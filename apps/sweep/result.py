@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import Step
 from weaklink.apps.sweep.effects.records import Difference
 from weaklink.apps.sweep.report import sweep_report
 from weaklink.apps.sweep.report.sweep_report import CaseReport, SweepReport
@@ -28,7 +29,6 @@ from weaklink.harness.base.exit_codes import (
     combine_exit_codes,
 )
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.steps import Step
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report import junit
 from weaklink.harness.search.acceptance import AcceptedFindings

@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEffect
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.request_cases import make_case_spec
 from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, SweepTask
@@ -15,7 +16,6 @@ from weaklink.apps.sweep.sweep_cases import SweepCase, make_case_plan
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
-from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.plan.schema import COMMAND, Plan, dump_plan
 from weaklink.harness.runner.reproduction.repro_command import format_sweep_command
 from weaklink.harness.search.case_source import PlannedRun

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import EMPTY_REPLY_SUFFIX, Step, StepKind
 from weaklink.apps.sweep.commit_gaps import find_commit_gaps
 from weaklink.apps.sweep.databases import is_proxy
 from weaklink.apps.sweep.effects.checker import find_store_gaps
@@ -14,7 +15,6 @@ from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.session_spec import RequestId, RequestObservation
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.steps import EMPTY_REPLY_SUFFIX, Step, StepKind
 from weaklink.harness.store.run_result import RunResult
 
 _COMPARED_PROTOCOLS = ("postgres", "mysql", "mongodb")  # Redis is compared only on request.

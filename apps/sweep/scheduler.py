@@ -12,6 +12,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.case_results import describe_run, list_recovery_cases
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.profiles import classify_with_controls, has_worked, plan_control
@@ -30,7 +31,6 @@ from weaklink.apps.sweep.session_spec import (
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.store.run_result import RunResult
 
 REFERENCE_RUNS = 3

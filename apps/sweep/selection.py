@@ -9,10 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.protocols.registry import DECODERS
+from weaklink.apps.intercept.steps import DISK, StepEffect
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.steps import DISK, StepEffect
 
 
 class CaseSelection(Struct, frozen=True):

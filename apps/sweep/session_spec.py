@@ -13,10 +13,10 @@ from typing import TypeAlias
 import msgspec
 from msgspec import Struct
 
+from weaklink.apps.intercept.steps import Step, StepEvent, StepFault
 from weaklink.apps.sweep.effects.records import Difference, EffectReference, Effects, TableKey
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.steps import Step, StepEvent, StepFault
 from weaklink.harness.history.op import WATCH, Op, observation
 
 SCENARIO_F = "scenario"

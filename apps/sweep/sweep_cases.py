@@ -19,13 +19,7 @@ from msgspec.structs import asdict, replace
 
 from weaklink.apps.intercept.protocols.decoder import ErrorScope
 from weaklink.apps.intercept.protocols.registry import DECODERS
-from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE
-from weaklink.apps.services.stubs.calls import SupportsStubCalls
-from weaklink.apps.sweep.session_spec import CaseKind, RequestId
-from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
-from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.steps import (
+from weaklink.apps.intercept.steps import (
     DELIVERY_PREFIX,
     DISK,
     EMPTY_REPLY_SUFFIX,
@@ -36,6 +30,12 @@ from weaklink.harness.contracts.steps import (
     StepFault,
     StepKind,
 )
+from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE
+from weaklink.apps.services.stubs.calls import SupportsStubCalls
+from weaklink.apps.sweep.session_spec import CaseKind, RequestId
+from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, Thresholds
 
 DEFAULT_TIME_LIMIT = 3 * SECOND

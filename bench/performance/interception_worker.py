@@ -28,7 +28,7 @@ IS_BASELINE = bool(importlib.util.find_spec("weaklink.harness.injection.step_int
 
 def start_recording(interception: Any, on_report: Callable[[object], object]) -> None:
     if IS_BASELINE:
-        steps = importlib.import_module("weaklink.harness.contracts.steps")
+        steps = importlib.import_module("weaklink.apps.intercept.steps")
         interception.track_steps(steps.StepTracking({}), on_report)
         interception.start_counting_steps()
     else:

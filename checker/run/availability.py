@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEffect
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
@@ -40,7 +41,6 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import AFFECTED_REQUEST_F

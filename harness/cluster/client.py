@@ -17,6 +17,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
 from weaklink.apps.services.stubs.calls import StubCalls, SupportsStubCalls
 from weaklink.harness.base.durations import MS, SECOND, format_duration, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
@@ -35,7 +36,6 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.contracts.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import ErrorInfo, FaultError
 from weaklink.harness.cluster.frontend import ProtocolFrontend
@@ -22,7 +23,6 @@ from weaklink.harness.contracts.nemesis import (
     DropLinks,
     HealLinks,
 )
-from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.package import find_isolated_nodes

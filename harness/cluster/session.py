@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from weaklink.apps.intercept.steps import StepFault
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.sweep.scenario.step_faults import ArmedStepFault
@@ -48,7 +49,6 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     has_request_faults,
 )
-from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from weaklink.apps.intercept.steps import RENAMED_EFFECTS
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.compat.application_renames import REQUEST_RENAMES, SYSTEM_RENAMES
 from weaklink.harness.compat.message_renames import MESSAGE_RENAMES
@@ -14,7 +15,6 @@ from weaklink.harness.compat.rename_rules import (
     RenameScope,
     RewriteRule,
 )
-from weaklink.harness.contracts.steps import RENAMED_EFFECTS
 from weaklink.harness.plan.schema import SERVICES
 from weaklink.harness.plan.yaml_source import PlanNode
 

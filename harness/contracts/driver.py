@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -22,7 +23,6 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_request_faults
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op

@@ -16,8 +16,8 @@ from typing import Any, Protocol, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import CLIENTS as CLIENTS, RequestRule, StepFault
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.steps import CLIENTS as CLIENTS, RequestRule, StepFault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 

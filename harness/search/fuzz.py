@@ -8,6 +8,7 @@ from itertools import combinations, count
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.error_codes import ErrorCode
@@ -17,7 +18,6 @@ from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan

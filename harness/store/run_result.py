@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEvent
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.error_codes import ErrorCode
@@ -28,7 +29,6 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode, list_remedies
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.server_settings import DatabaseSettings
-from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.plan.disabled_checks import find_disabled_checks

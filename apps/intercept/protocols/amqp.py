@@ -30,7 +30,7 @@ from weaklink.apps.intercept.protocols.decoder import (
     UndecodableError,
 )
 from weaklink.apps.intercept.protocols.labels import mask_identifiers
-from weaklink.harness.contracts.steps import DELIVERY_PREFIX, StepKind
+from weaklink.apps.intercept.steps import DELIVERY_PREFIX, StepKind
 
 T = TypeVar("T")
 _Method = Any  # An instance of a class in `pamqp.commands`. Its `name` determines its fields.

@@ -16,7 +16,7 @@ from typing import ClassVar, Protocol
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 MAX_PREFIX_BYTES = 1 << 16  # A label is derived from at most this much of a message.
 MAX_BUFFER_BYTES = 1 << 20  # A reader that waits for more makes its connection undecodable.

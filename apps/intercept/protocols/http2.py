@@ -33,7 +33,7 @@ from weaklink.apps.intercept.protocols.http_semantics import (
     make_injected_headers,
 )
 from weaklink.apps.intercept.protocols.labels import MAX_LABEL_LENGTH
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 if TYPE_CHECKING:
     import hpack

@@ -16,7 +16,7 @@ from weaklink.apps.intercept.request_faults import (
     INJECTED_RESPONSE_HEADER,
     REPEATABLE_REQUEST_HEADER,
 )
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 Headers = Mapping[bytes, bytes]  # The names are in lower case.
 

@@ -37,7 +37,7 @@ from weaklink.apps.intercept.protocols.sql import (
     SqlStatement,
     parse_statements,
 )
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 _HEADER_BYTES = 4  # A packet starts with its payload's size in three bytes, and a sequence number.
 _MAX_PAYLOAD = 0xFFFFFF  # A packet of this size is continued by the next.

@@ -24,7 +24,7 @@ from weaklink.apps.intercept.protocols.decoder import (
     UndecodableError,
 )
 from weaklink.apps.intercept.protocols.labels import mask_identifiers
-from weaklink.harness.contracts.steps import DELIVERY_PREFIX, StepKind
+from weaklink.apps.intercept.steps import DELIVERY_PREFIX, StepKind
 
 T = TypeVar("T")
 

@@ -41,7 +41,7 @@ from weaklink.apps.intercept.protocols.sql import (
     SqlStatement,
     parse_statements,
 )
-from weaklink.harness.contracts.steps import DELIVERY_PREFIX, StepKind
+from weaklink.apps.intercept.steps import DELIVERY_PREFIX, StepKind
 
 _HEADER = struct.Struct("!cI")
 _NUMERIC_HEADER = struct.Struct("!BI")

@@ -36,7 +36,7 @@ from weaklink.apps.intercept.protocols.redis_commands import (
     describe_command,
     mask_word,
 )
-from weaklink.harness.contracts.steps import DELIVERY_PREFIX, StepKind
+from weaklink.apps.intercept.steps import DELIVERY_PREFIX, StepKind
 
 _MAX_TRANSACTION_LABELS = 3
 _MALFORMED = "a Redis message is malformed"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from weaklink.apps.intercept.protocols.decoder import SharedTable
 from weaklink.apps.intercept.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 READ_ONLY = "read-only"
 LOADING = "loading"

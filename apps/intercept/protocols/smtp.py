@@ -22,7 +22,7 @@ from weaklink.apps.intercept.protocols.decoder import (
     UndecodableError,
 )
 from weaklink.apps.intercept.protocols.tls import HANDSHAKE_RECORD
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 END_OF_DATA = "end of DATA"
 _TERMINATOR = b"\r\n.\r\n"

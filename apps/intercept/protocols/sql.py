@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.intercept.protocols.decoder import MAX_PREFIX_BYTES, Request
 from weaklink.apps.intercept.protocols.labels import mask_identifiers
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.apps.intercept.steps import StepKind
 
 DEADLOCK = "deadlock"
 SERIALIZATION_FAILURE = "serialization-failure"

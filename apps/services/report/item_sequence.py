@@ -11,6 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.request_faults import AffectedRequest, find_affected_requests
+from weaklink.apps.intercept.steps import STEP_TRIGGER_PREFIX, StepEffect
 from weaklink.apps.services.properties.operations import get_fields
 from weaklink.apps.services.properties.syntax import FIELD_REFERENCE
 from weaklink.apps.services.report.id_matching import (
@@ -36,7 +37,6 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX, StepEffect
 from weaklink.harness.history.formatting import (
     format_op_error,
     format_value,

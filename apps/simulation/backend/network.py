@@ -11,12 +11,12 @@ import msgspec
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.request_faults import InterceptionReport
+from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, ShapeLinks
-from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.network.connections import SocketAddress

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.outcomes import classify_case
 from weaklink.apps.sweep.effects.records import Difference, EffectOutcome
@@ -19,7 +20,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.history.history import History
 
 

@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from markupsafe import Markup
 
+from weaklink.apps.intercept.steps import Step, StepEffect, StepFault
 from weaklink.apps.sweep.report import finding_text
 from weaklink.apps.sweep.report.case_view import build_case_view
 from weaklink.apps.sweep.session_spec import RequestSummary, ServiceCoverage, SweepFinding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.junit import JUnitTest, make_gap_test

@@ -18,6 +18,7 @@ import httpx
 from weaklink.apps.intercept.protocols.decoder import MAX_BUFFER_BYTES, MAX_PREFIX_BYTES
 from weaklink.apps.intercept.protocols.http_semantics import IDEMPOTENCY_HEADERS, describe_request
 from weaklink.apps.intercept.request_faults import REPEATABLE_REQUEST_HEADER
+from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.scenario.reply_errors import (
     ReplyConditions,
     find_error_member,
@@ -30,7 +31,6 @@ from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.client.http_transport import READ_CHUNK_BYTES
 from weaklink.harness.client.keepalive import connect_with_keepalive
 from weaklink.harness.client.response import ServiceResponse
-from weaklink.harness.contracts.steps import StepKind
 
 MAX_HELD_BYTES = 256 << 20  # A longer message is treated as an endless stream.
 # So is a body without a length that takes this long.

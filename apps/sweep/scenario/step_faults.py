@@ -7,9 +7,9 @@ import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 
 from weaklink.apps.intercept.step_fault import StepNemesis
+from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import Action, ActionResult
-from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op

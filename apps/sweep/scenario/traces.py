@@ -8,8 +8,8 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import Step, StepEvent
 from weaklink.apps.sweep.session_spec import RequestId
-from weaklink.harness.contracts.steps import Step, StepEvent
 
 StepKey: TypeAlias = tuple[Step, bool, str]
 MAX_STEPS = 2_000  # For one request.

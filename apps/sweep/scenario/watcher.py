@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterab
 from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
+from weaklink.apps.intercept.steps import CLIENTS, StepEvent, StepKind
 from weaklink.apps.sweep.effects.records import Effects
 from weaklink.apps.sweep.scenario.messages import count_messages
 from weaklink.apps.sweep.scenario.ports import (
@@ -31,7 +32,6 @@ from weaklink.apps.sweep.session_spec import (
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 

@@ -28,6 +28,14 @@ from msgspec.structs import replace
 from weaklink.apps.intercept.bypass_monitor import BypassMonitor
 from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.intercept.request_faults import BrokenConnection, InterceptionReport
+from weaklink.apps.intercept.steps import (
+    DISK,
+    StepEffect,
+    StepEvent,
+    StepFault,
+    StepOrigin,
+    StepReached,
+)
 from weaklink.apps.intercept.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, SupportsStubCalls
 from weaklink.apps.services.stubs.server import StubServers
@@ -75,14 +83,6 @@ from weaklink.harness.contracts.nemesis import (
     command_ended_state,
 )
 from weaklink.harness.contracts.state_machine import make_node_state
-from weaklink.harness.contracts.steps import (
-    DISK,
-    StepEffect,
-    StepEvent,
-    StepFault,
-    StepOrigin,
-    StepReached,
-)
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric

@@ -15,10 +15,10 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import STEP_F, find_step_events
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.steps import STEP_F, find_step_events
 from weaklink.harness.history.formatting import (
     format_call_label,
     format_op_error,

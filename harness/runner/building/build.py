@@ -19,6 +19,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, format_path
 from weaklink.harness.contracts.checker import Checker, OnlineChecker
@@ -26,7 +27,6 @@ from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId

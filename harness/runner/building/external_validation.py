@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from weaklink.apps.intercept.steps import DISK
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
@@ -15,7 +16,6 @@ from weaklink.harness.contracts.external_system import (
     SupportsContainers,
 )
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.steps import DISK
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.fault_kinds import iter_known_faults

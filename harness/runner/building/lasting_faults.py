@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from weaklink.harness.contracts.steps import StepEffect
+from weaklink.apps.intercept.steps import StepEffect
 from weaklink.harness.plan.schema import Plan
 
 

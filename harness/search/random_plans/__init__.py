@@ -18,10 +18,10 @@ from random import Random
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import StepEvent
 from weaklink.harness.base.durations import SECOND, serialize_duration
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue

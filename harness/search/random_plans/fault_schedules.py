@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import DISK, REPEATABLE_EFFECTS, StepEffect, StepEvent
 from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
@@ -20,7 +21,6 @@ from weaklink.harness.contracts.nemesis import (
     TRIGGER_NODE,
     get_declared_name,
 )
-from weaklink.harness.contracts.steps import DISK, REPEATABLE_EFFECTS, StepEffect, StepEvent
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers

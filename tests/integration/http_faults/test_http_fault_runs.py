@@ -11,7 +11,7 @@ import pytest
 
 import weaklink
 from weaklink.apps.intercept.request_faults import find_affected_requests
-from weaklink.harness.contracts.steps import REPEATABLE_EFFECTS
+from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS
 from weaklink.harness.history.history import History, load_jsonl
 from weaklink.harness.store.run_result import RunResult
 

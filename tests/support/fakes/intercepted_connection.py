@@ -9,8 +9,8 @@ from typing import Any
 from weaklink.apps.intercept.interceptor import Forwarding, Interceptor
 from weaklink.apps.intercept.repetition import RequestCopy
 from weaklink.apps.intercept.step_tracker import StepTracker
+from weaklink.apps.intercept.steps import StepEffect
 from weaklink.harness.contracts.nemesis import DisruptRequests
-from weaklink.harness.contracts.steps import StepEffect
 
 
 class FakeConnection:

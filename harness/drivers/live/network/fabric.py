@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
+from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
-from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
 

@@ -12,8 +12,7 @@ from weaklink.apps.intercept.interceptor import Forwarding
 from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.apps.intercept.request_faults import AffectedRequest
 from weaklink.apps.intercept.step_tracker import StepOccurrence
-from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
-from weaklink.harness.contracts.steps import (
+from weaklink.apps.intercept.steps import (
     REPEATABLE_EFFECTS,
     Step,
     StepEffect,
@@ -21,6 +20,7 @@ from weaklink.harness.contracts.steps import (
     StepKind,
     StepReached,
 )
+from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
 
 STATUS, RESET, DELAY, LOSE, FRAGMENT, HOLD = REPEATABLE_EFFECTS
 GET = b"GET /a?token=secret HTTP/1.1\r\nhOsT:  x \r\n\r\n"

@@ -7,7 +7,7 @@ import pytest
 from tests.support.fakes.intercepted_connection import FakeConnection
 from weaklink.apps.intercept.interceptor import Interceptor
 from weaklink.apps.intercept.repetition import LONG_ROUNDS
-from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
+from weaklink.apps.intercept.steps import Step, StepEffect, StepFault
 
 HEAD = b"POST /a HTTP/1.1\r\nHost: api\r\n"
 POST = HEAD + b"Content-Length: 6\r\n\r\nsecret"

@@ -15,12 +15,12 @@ from tests.support.builders.anomalies import (
 )
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
+from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.steps import Step, StepEvent, StepKind
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, WATCH, Op
 from weaklink.harness.report.failure_report import ShrinkSummary

@@ -12,6 +12,7 @@ from tests.support.sweep_findings import (
     make_result,
     missing,
 )
+from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepKind
 from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Deviation,
@@ -39,7 +40,6 @@ from weaklink.apps.sweep.session_spec import (
     RequestObservation,
     RequestSummary,
 )
-from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepKind
 from weaklink.harness.search.acceptance import AcceptedFindings
 
 

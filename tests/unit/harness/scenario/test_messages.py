@@ -5,9 +5,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.intercepted_connection import FakeConnection
-from weaklink.apps.sweep.scenario.messages import count_messages, find_outgoing_messages
-from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.contracts.steps import (
+from weaklink.apps.intercept.steps import (
     CLIENTS,
     RequestRule,
     Step,
@@ -15,6 +13,8 @@ from weaklink.harness.contracts.steps import (
     StepEvent,
     StepKind,
 )
+from weaklink.apps.sweep.scenario.messages import count_messages, find_outgoing_messages
+from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 
 
 def make_event(

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from tests.support.fakes.intercepted_connection import FakeConnection
 from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.apps.intercept.step_tracker import StepOccurrence, StepTracker
+from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepKind
 from weaklink.apps.sweep.sweep_cases import SweepTargets, list_cases
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepKind
 
 
 def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.steps import CLIENTS, Step, StepEvent, StepKind
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.effects.records import ChangeKind, TableChange, TableKey
 from weaklink.apps.sweep.model import ScenarioModel
@@ -28,7 +29,6 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepTargets
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
 
 
 def exchange(step: Step, kind: StepKind = StepKind.WRITE) -> list[StepEvent]:

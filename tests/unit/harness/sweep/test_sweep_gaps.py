@@ -10,11 +10,11 @@ import pytest
 
 from tests.support.fakes.intercepted_connection import FakeConnection
 from tests.support.seeds import Seeds
+from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepFault, StepKind
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.apps.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage, find_sweep_gaps
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepStatus
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepFault, StepKind
 
 WRITE = Step("api", "db", "SET user:ann")
 CASE = SweepCase((PlacedFault(StepFault(WRITE, StepEffect.CRASH_BEFORE), "", 0),), 0)
