@@ -17,7 +17,13 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.support.paths import PACKAGES, ROOT, list_source_files, list_tracked_files
+from tests.support.paths import (
+    PACKAGES,
+    ROOT,
+    TEST_DIRECTORIES,
+    list_source_files,
+    list_tracked_files,
+)
 from tests.support.text_matching import find_matches_on_own_text
 from weaklink.harness.base.kernels import KERNEL_MODULES
 from weaklink.harness.base.project_imports import RESERVED_MODULES
@@ -278,10 +284,12 @@ def test_product_imports_are_declared() -> None:
 
 
 @pytest.mark.parametrize(
-    ("directory", "extra"), [("tests", "dev"), ("bench", "dev"), ("docs/site", "docs")]
+    ("directory", "extra"),
+    [*((name, "dev") for name in TEST_DIRECTORIES), ("bench", "dev"), ("docs/site", "docs")],
 )
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
-    local_modules = {"bench", "docs", "scripts", "tests", "tiny"}  # See docs/examples/tiny.py.
+    local_modules = {"apps", "bench", "docs", "scripts", "tests"}
+    local_modules.add("tiny")  # See docs/examples/tiny.py.
     applications = {ROOT / "bench/applications", ROOT / "bench/published"}  # Installed apart.
     paths = (
         path for path in (ROOT / directory).rglob("*.py") if applications.isdisjoint(path.parents)

@@ -59,12 +59,12 @@ SKIP_REASONS = {  # Command pattern -> why it cannot be run here.
     r"(orders|checkout)\.yaml": "depends on earlier steps; covered by test_debugging.py",
     r"latest/|kinto-|acknowledged\.yaml": "needs a library that Weaklink does not install",
     r"journal": "needs Go; covered by tests/integration/live/test_log_role_assertion_checks.py",
-    r"compose|^cd ": "needs a container engine; covered by tests/integration/containers",
-    r"weaklink accept": "needs a sweep; covered by tests/integration/sweep/test_accept.py",
+    r"compose|^cd ": "needs a container engine; covered by apps/tests/integration/containers",
+    r"weaklink accept": "needs a sweep; covered by apps/tests/integration/sweep/test_accept.py",
     r"weaklink merge": "needs several jobs; covered by tests/integration/cli/test_merge.py",
-    r"test_checkout": "covered by tests/integration/sweep/test_tutorial.py",
+    r"test_checkout": "covered by apps/tests/integration/sweep/test_tutorial.py",
     r"--interactive": "waits for a person to use the application",
-    r"--debug": "interactive; covered by tests/integration/process_sim/test_debugging.py",
+    r"--debug": "interactive; covered by apps/tests/integration/process_sim/test_debugging.py",
 }
 
 

@@ -14,27 +14,28 @@ jobs:
       fail-fast: false
       matrix:
         part:
-          - containers-compose
-          - containers-engines
-          - containers-faults
-          - containers-observed
-          - containers-other
           - databases
           - docs
           - installation
           - live
           - plans
-          - process-sim
           - programs
-          - properties
           - renaming
           - ssh
-          - sweep
-          - sweep-examples
           - verdict-matrix
           - verdicts
           - zookeeper-protocol
           - other
+          - containers-compose
+          - containers-engines
+          - containers-faults
+          - containers-observed
+          - containers-other
+          - process-sim
+          - properties
+          - sweep
+          - sweep-examples
+          - apps-other
     container:
       # .ci/install needs root and Debian's package names.
       image: python:3.11-bookworm

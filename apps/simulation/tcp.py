@@ -9,7 +9,7 @@ The model follows Linux in what a program can observe:
   partition therefore stalls both directions.
 
 Acknowledgments and keepalive probes take no time, and only a partition loses them.
-tests/integration/process_sim/test_tcp_conformance.py compares the model with the kernel.
+apps/tests/integration/process_sim/test_tcp_conformance.py compares the model with the kernel.
 """
 
 from __future__ import annotations

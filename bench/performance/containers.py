@@ -19,7 +19,7 @@ from typing import Any
 import psutil
 import yaml
 
-from tests.support.container_engines import DOCKER, EngineSession, start_engine
+from apps.tests.support.container_engines import DOCKER, EngineSession, start_engine
 
 SHOP = {
     "environment": {"DATABASE_URL": "{db}", "REDIS_URL": "{queue}"},

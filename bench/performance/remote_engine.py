@@ -19,7 +19,7 @@ from itertools import product
 from pathlib import Path
 from statistics import median
 
-from tests.support import container_engines as engines
+from apps.tests.support import container_engines as engines
 
 SITUATIONS = (engines.DOCKER_GROUP, engines.REMOTE_SOCKET, engines.REMOTE_TCP)
 ANOMALIES = {

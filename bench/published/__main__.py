@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from apps.tests.support.container_engines import DOCKER, ENGINE_KINDS, EngineUnavailableError
 from bench.published.containers import load_application_image, open_engine
 from bench.published.measurement import (
     CgroupUnavailableError,
@@ -25,7 +26,6 @@ from bench.published.measurement import (
     enter_new_cgroup,
     measure_command,
 )
-from tests.support.container_engines import DOCKER, ENGINE_KINDS, EngineUnavailableError
 from tests.support.paths import ROOT
 
 APPLICATIONS = sorted(plan.stem for plan in Path(__file__).parent.glob("*.yaml"))
@@ -52,7 +52,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--engine",
         choices=ENGINE_KINDS,
-        help="the engine and the user, as in tests/support/container_engines.py; "
+        help="the engine and the user, as in apps/tests/support/container_engines.py; "
         "default: docker for Compose projects",
     )
     parser.add_argument(

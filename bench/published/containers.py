@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from apps.tests.support.container_engines import ENGINE_KINDS, EngineSession, start_engine
+from apps.tests.support.container_images import RootFileSystem, add_python, write_image
 from bench.published.measurement import find_cgroup_root
-from tests.support.container_engines import ENGINE_KINDS, EngineSession, start_engine
-from tests.support.container_images import RootFileSystem, add_python, write_image
 
 SITE_PACKAGES = f"lib/python{sysconfig.get_python_version()}/site-packages"
 

@@ -1,32 +1,20 @@
-"""Run the same conformance suite on the sim, process-sim and live drivers, and on containers."""
+"""Run the same conformance suite on the sim and live drivers."""
 
 from __future__ import annotations
 
-import shutil
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.conformance import echo_containers
-from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
-from tests.support.paths import ROOT
-from weaklink.apps.simulation.driver import ProcessSimDriver
-from weaklink.harness.contracts.nemesis import ALL_ACTIONS
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.testing.driver_conformance import (
     CONFORMANCE_CHECKS,
-    EXTERNAL_PROGRAM_OVERRIDES,
     check_pipelined_processes_share_client,
     run_conformance_checks,
 )
 
-PROGRAM_OPTIONS = {
-    "system": "tests.conformance.echo_program:EchoProgram",
-    "required_actions": ALL_ACTIONS,
-}
 DRIVERS = [
     pytest.param(SimDriver, marks=pytest.mark.quick),
     pytest.param(LiveDriver, marks=pytest.mark.live),
@@ -43,34 +31,3 @@ def test_driver_passes_conformance_suite(driver: Any, group: str, tmp_path: Path
 @pytest.mark.quick
 def test_pipelined_processes_share_one_client(driver: Any, tmp_path: Path) -> None:
     run_conformance_checks(driver, tmp_path, check_pipelined_processes_share_client, pipeline=2)
-
-
-@pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc")
-@pytest.mark.parametrize("group", [*CONFORMANCE_CHECKS, "pipeline"])
-@pytest.mark.quick
-@pytest.mark.linux
-def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) -> None:
-    if group == "pipeline":
-        run_conformance_checks(
-            ProcessSimDriver,
-            tmp_path,
-            check_pipelined_processes_share_client,
-            pipeline=2,
-            **PROGRAM_OPTIONS,
-        )
-    else:
-        scenarios = filter(
-            None,
-            (
-                EXTERNAL_PROGRAM_OVERRIDES.get(scenario, scenario)
-                for scenario in CONFORMANCE_CHECKS[group]
-            ),
-        )
-        run_conformance_checks(ProcessSimDriver, tmp_path, *scenarios, **PROGRAM_OPTIONS)
-
-
-@on_engines(DOCKER, PODMAN, REMOTE_TCP)
-@pytest.mark.parametrize("group", echo_containers.CONTAINER_CHECKS)
-def test_containers_pass_conformance_suite(engine: EngineSession, group: str) -> None:
-    command = (sys.executable, "-m", echo_containers.__name__, group, engine.directory)
-    assert engine.run(*command, PYTHONPATH=str(ROOT)).returncode == 0

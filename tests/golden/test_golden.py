@@ -7,8 +7,8 @@ import pytest
 from bench.bugs.craq import VARIANTS as CRAQ
 from bench.bugs.raft import VARIANTS as RAFT
 from bench.bugs.zookeeper import VARIANTS as ZOOKEEPER
-from tests import conftest
 from tests.golden.trace_files import diff_traces, list_traces, replay_trace, trace_path
+from tests.support import common_plugin
 
 TRACES_AND_BUGS = [  # Each seeded bug affects the behavior that its trace demonstrates.
     ("election", "vote-not-persisted"),
@@ -76,4 +76,4 @@ def test_traces_are_not_rewritten_in_ci(
     monkeypatch.setenv("CI", "true")
     monkeypatch.setattr(request.config.option, "rewrite", True)
     with pytest.raises(pytest.UsageError, match="never written in CI"):
-        conftest.pytest_configure(request.config)
+        common_plugin.pytest_configure(request.config)

@@ -13,6 +13,7 @@ NON_LINUX = ROOT / "tests/support/non_linux"  # In PYTHONPATH, it imitates a cli
 DATA = ROOT / "tests" / "data"
 CORE_PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 PACKAGES = (*CORE_PACKAGES, *(path.parent.name for path in ROOT.glob("*/registrations.py")))
+TEST_DIRECTORIES = ("tests/", *(f"{name}/tests/" for name in PACKAGES if name not in CORE_PACKAGES))
 
 
 def list_source_files() -> list[Path]:

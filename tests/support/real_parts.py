@@ -6,51 +6,53 @@ so do those of SSH hosts, so their parts have fewer tests.
 
 from __future__ import annotations
 
-# The prefixes of each part's paths, below tests/. The longest matching prefix applies.
+# The prefixes of each part's paths. The longest matching prefix applies.
 PARTS = {
-    "containers-compose": ("integration/containers/test_compose_",),
-    "containers-engines": (
-        "integration/containers/test_any_engine.py",
-        "integration/containers/test_private_engines.py",
-        "conformance/",
-    ),
-    "containers-faults": ("integration/containers/test_container_",),
-    "containers-observed": ("integration/containers/test_observed_projects.py",),
-    "containers-other": ("integration/containers/",),
+    # The core.
     "databases": (
-        "integration/live/test_database_clock_disk_faults.py",
-        "integration/live/test_maintenance_faults.py",
-        "integration/live/test_real_databases.py",
-        "integration/live/test_stock_databases.py",
+        "tests/integration/live/test_database_clock_disk_faults.py",
+        "tests/integration/live/test_maintenance_faults.py",
+        "tests/integration/live/test_real_databases.py",
+        "tests/integration/live/test_stock_databases.py",
     ),
-    "docs": ("test_docs.py",),
-    "installation": ("integration/cli/", "integration/release/"),
-    "live": ("integration/live/",),
-    "plans": ("integration/plans/", "integration/papers/"),
-    "process-sim": ("integration/process_sim/",),
+    "docs": ("tests/test_docs.py",),
+    "installation": ("tests/integration/cli/", "tests/integration/release/"),
+    "live": ("tests/integration/live/",),
+    "plans": ("tests/integration/plans/", "tests/integration/papers/"),
     "programs": (
-        "integration/live/test_external_programs.py",
-        "integration/live/test_maelstrom.py",
-        "integration/live/test_third_party_apps.py",
+        "tests/integration/live/test_external_programs.py",
+        "tests/integration/live/test_maelstrom.py",
+        "tests/integration/live/test_third_party_apps.py",
     ),
-    "properties": ("integration/properties/",),
-    "renaming": ("integration/verdicts/test_renaming.py",),
-    "ssh": ("integration/live/test_ssh_", "integration/live/test_doctor_hosts.py"),
-    "sweep": ("integration/sweep/",),
+    "renaming": ("tests/integration/verdicts/test_renaming.py",),
+    "ssh": ("tests/integration/live/test_ssh_", "tests/integration/live/test_doctor_hosts.py"),
+    "verdict-matrix": ("tests/integration/verdicts/matrix/",),
+    "verdicts": ("tests/integration/verdicts/",),
+    "zookeeper-protocol": ("tests/integration/zookeeper_protocol/",),
+    "other": ("tests/",),
+    # Applications and the process simulator.
+    "containers-compose": ("apps/tests/integration/containers/test_compose_",),
+    "containers-engines": (
+        "apps/tests/integration/containers/test_any_engine.py",
+        "apps/tests/integration/containers/test_private_engines.py",
+        "apps/tests/integration/conformance/",
+    ),
+    "containers-faults": ("apps/tests/integration/containers/test_container_",),
+    "containers-observed": ("apps/tests/integration/containers/test_observed_projects.py",),
+    "containers-other": ("apps/tests/integration/containers/",),
+    "process-sim": ("apps/tests/integration/process_sim/",),
+    "properties": ("apps/tests/integration/properties/",),
+    "sweep": ("apps/tests/integration/sweep/",),
     "sweep-examples": (
-        "integration/sweep/test_replay.py",
-        "integration/sweep/test_tutorial.py",
-        "integration/sweep/test_wordpress.py",
+        "apps/tests/integration/sweep/test_replay.py",
+        "apps/tests/integration/sweep/test_tutorial.py",
+        "apps/tests/integration/sweep/test_wordpress.py",
     ),
-    "verdict-matrix": ("integration/verdicts/matrix/",),
-    "verdicts": ("integration/verdicts/",),
-    "zookeeper-protocol": ("integration/zookeeper_protocol/",),
-    "other": ("",),
+    "apps-other": ("apps/tests/",),
 }
 
 
 def find_part(node_id: str) -> str:
     """Return the part that runs a test, if the test is in the `real` suite."""
-    path = node_id.removeprefix("tests/")
     part_by_prefix = {prefix: part for part, prefixes in PARTS.items() for prefix in prefixes}
-    return part_by_prefix[max(filter(path.startswith, part_by_prefix), key=len)]
+    return part_by_prefix[max(filter(node_id.startswith, part_by_prefix), key=len)]

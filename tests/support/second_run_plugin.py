@@ -15,7 +15,7 @@ KERNEL_TESTS = (
     "tests/unit/checker/",
     "tests/unit/harness/base/test_kernels.py",
     "tests/unit/harness/history/",
-    "tests/unit/harness/protocols/",
+    "apps/tests/unit/intercept/protocols/",
 )
 
 

@@ -19,7 +19,7 @@ from tests.support.real_parts import PARTS, find_part
 # If a test has several of these markers, the first applies. Thus `slow` has CI run one test of a
 # module that is marked `real`.
 SUITES = ("slow", "real", "quick")
-END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/")
+END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/", "apps/tests/integration/")
 # The marks of a case that CI leaves to `make night` and `make real`. It must need no database,
 # because the nightly workflow installs none.
 NIGHT_ONLY = (pytest.mark.real, pytest.mark.nightly)

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.integration.sweep.test_sweep import write_plan as write_shop_plan
+from apps.tests.integration.sweep.test_sweep import write_plan as write_shop_plan
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError

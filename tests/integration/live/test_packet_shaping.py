@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import probe_capabilities
+from tests.support.common_plugin import probe_capabilities
 from tests.support.live.driver_on_hosts import LiveDriverOnHosts
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers

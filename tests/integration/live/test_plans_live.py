@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.conftest import probe_capabilities
+from tests.support.common_plugin import probe_capabilities
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.driver_kind import DriverMode

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import probe_capabilities
+from tests.support.common_plugin import probe_capabilities
 from tests.support.live import user_mode_linux
 
 TIMEOUT_S = 540.0  # The tests take one or two minutes, and longer under load.

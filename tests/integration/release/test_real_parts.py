@@ -10,12 +10,20 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, TEST_DIRECTORIES
 from tests.support.real_parts import PARTS, find_part
 
 WORKFLOW = yaml.safe_load((ROOT / ".github/workflows/real.yml").read_text())
 JOB = WORKFLOW["jobs"]["test"]
-TEST_FILES = [path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py")]
+TEST_FILES = [
+    path.relative_to(ROOT).as_posix()
+    for directory in TEST_DIRECTORIES
+    for path in (ROOT / directory).rglob("test_*.py")
+]
+# A checkout without apps/ lacks some parts.
+PRESENT_PARTS = [
+    part for part, prefixes in PARTS.items() if prefixes[0].startswith(TEST_DIRECTORIES)
+]
 TESTS = """
 import pytest
 
@@ -34,11 +42,11 @@ for options in sys.argv[1:]:
 
 @pytest.mark.quick
 def test_every_test_file_has_exactly_one_part_and_no_prefix_is_unused() -> None:
-    prefixes = [prefix for part_prefixes in PARTS.values() for prefix in part_prefixes]
+    prefixes = [prefix for part in PRESENT_PARTS for prefix in PARTS[part]]
     assert len(prefixes) == len(set(prefixes))
     for prefix in prefixes:
-        assert any(file.startswith(f"tests/{prefix}") for file in TEST_FILES), prefix
-    assert set(map(find_part, TEST_FILES)) == set(PARTS)
+        assert any(file.startswith(prefix) for file in TEST_FILES), prefix
+    assert set(map(find_part, TEST_FILES)) == set(PRESENT_PARTS)
 
 
 @pytest.mark.quick
@@ -57,7 +65,7 @@ def test_parts_together_select_each_long_test_once(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = real")
 
     options = []
-    for part in PARTS:
+    for part in PRESENT_PARTS:
         make = [
             "make",
             "-s",

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, TEST_DIRECTORIES
 from tests.support.second_run_plugin import KERNEL_TESTS
 from weaklink.harness.base.kernels import KERNEL_MODULES
 
@@ -45,7 +46,7 @@ def test_second_run_has_the_skipped_tests_and_those_of_kernels(tmp_path: Path) -
 
 
 def test_unit_tests_of_every_kernel_are_repeated() -> None:
-    assert all((ROOT / path).exists() for path in KERNEL_TESTS)
+    assert all((ROOT / path).exists() for path in KERNEL_TESTS if path.startswith(TEST_DIRECTORIES))
     for module in KERNEL_MODULES:
-        mirrored_path = module.replace(".", "/").replace("weaklink", "tests/unit", 1)
+        mirrored_path = re.sub(r"^weaklink/(apps/)?", r"\1tests/unit/", module.replace(".", "/"))
         assert mirrored_path.startswith(KERNEL_TESTS)

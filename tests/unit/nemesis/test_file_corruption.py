@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from apps.tests.support.compose_files import require_compose
 from tests.support.builders.histories import build_history, fault_op
-from tests.support.compose_files import require_compose
 from tests.support.fakes.nemesis_cluster import (
     FakeFaultCluster,
     make_fault_package,

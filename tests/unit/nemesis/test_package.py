@@ -27,7 +27,7 @@ from weaklink.nemesis.package import compose_packages
 
 TARGETS = ("one", "minority", "majority", "leader", "follower", "primaries", "all", ["n1", "n2"])
 FAULTS = ("partition", "kill", "pause", "packet", "slow", "restart", "upgrade", "restore")
-# `step` is tested in tests/integration/sweep. The damage of `corrupt-file` does not heal.
+# `step` is tested in apps/tests/integration/sweep. The damage of `corrupt-file` does not heal.
 SCHEDULED_FAULTS = REGISTRY.keys() - {"step", "corrupt-file"}
 OUTAGE_FAULTS = ("kill", "partition", "pause")  # Faults that make a node unavailable.
 ROLES = {"n1": Role("leader", 2), "n2": Role("follower", 2), "n3": Role("head", 1)}

@@ -8,7 +8,7 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from tests.conftest import NEEDS_COMPILED_KERNELS
+from tests.support.common_plugin import NEEDS_COMPILED_KERNELS
 from tests.support.generators.registers import (
     DOUBLE_CAS,
     REORDERED_READS,

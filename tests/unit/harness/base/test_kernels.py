@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.conftest import NEEDS_COMPILED_KERNELS
+from tests.support.common_plugin import NEEDS_COMPILED_KERNELS
 from tests.support.kernel_transcript import record_transcript
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.conftest import NEEDS_COMPILED_KERNELS
+from tests.support.common_plugin import NEEDS_COMPILED_KERNELS
 from tests.support.oracles.algorithm_agreement import run_compiled_search
 from tests.support.seeds import Seeds
 from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
