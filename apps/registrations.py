@@ -19,6 +19,10 @@ FAULTS = {
 
 # Drivers and back ends
 
+BACKENDS = {
+    "containers": "weaklink.apps.compose.containers.cluster:ContainerCluster",
+    "simulated": "weaklink.apps.simulation.backend.cluster:SimulatedProcessCluster",
+}
 
 # Connections
 

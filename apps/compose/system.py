@@ -182,6 +182,8 @@ class ComposeSystem(ServiceGroup):
         OptionErrors: If the file is invalid, or cannot be isolated from the user's containers.
     """
 
+    hosts_kind = "containers"
+
     def __init__(
         self, nodes: int, options: ComposeOptions, workload: Mapping[str, Any] | None = None
     ) -> None:

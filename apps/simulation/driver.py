@@ -83,7 +83,7 @@ PRELOADED_PACKAGES = (
     "weaklink.checker.run.node_reports",
     "weaklink.systems.services.system",
     "weaklink.apps.services.workload.assembly",
-    "weaklink.harness.drivers.live.external_cluster",
+    "weaklink.apps.simulation.backend.cluster",
     "weaklink.apps.services.building.properties",
     "weaklink.apps.services.building.python_code",
     "weaklink.harness.runner.building.driver_options",

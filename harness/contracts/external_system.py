@@ -552,6 +552,17 @@ class SupportsBackup(Protocol):
 
 
 @runtime_checkable
+class SupportsOwnHosts(Protocol):
+    """A system that brings its own hosts, so that the plan's `hosts` does not apply.
+
+    Attributes:
+        hosts_kind: The name of the live driver's back end for these hosts.
+    """
+
+    hosts_kind: str
+
+
+@runtime_checkable
 class SupportsContainers(Protocol):
     """An external system whose nodes and jobs run in containers."""
 

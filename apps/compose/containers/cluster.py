@@ -24,6 +24,7 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -41,6 +42,7 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.history.node_state import NodeId
 
 # How programs report ENOSPC. The kernel does not count the writes that a full disk rejects.
@@ -68,6 +70,18 @@ class ContainerCluster(ExternalCluster):
     _disks_class = ContainerDisks
     _startup_class = ContainerStartup
 
+    def _create_hosts(self, directory: Path) -> ContainerHosts:
+        system = self._config.system
+        assert isinstance(system, SupportsContainers)
+        self._reaper = RunReaper()
+        fills_disks = FillDisk in self._config.nemesis.required_actions
+        return ContainerHosts(
+            system.container_project, directory, self._reaper, fills_disks=fills_disks
+        )
+
+    def _create_network(self) -> ContainerNetwork:
+        return ContainerNetwork(self._config, self.hosts, self._nodes)
+
     async def open(self) -> None:
         """Create the project's containers, and start them."""
         self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
@@ -93,7 +107,7 @@ class ContainerCluster(ExternalCluster):
     async def _open_hosts(self) -> None:
         """Open them first: under a command's overlay, the engine's files would seem to differ."""
         await self.hosts.open(self._config.checkpoint_store, self._config.restored_checkpoint)
-        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
+        self._working_directories.protect(self._list_working_directories())
         await self._outside.open()
         if not self._restored_directory:
             await self._extend_ca_bundles(*self.hosts.model.containers)

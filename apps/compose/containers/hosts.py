@@ -126,7 +126,9 @@ class ContainerHosts:
     """
 
     kind = "containers"
-    capabilities = HostCapabilities()
+    capabilities = HostCapabilities(
+        shares_kernel=True, has_own_relays=True, no_netem_reason="containers do not use netem"
+    )
 
     def __init__(
         self, model: ContainerProject, directory: Path, reaper: RunReaper, *, fills_disks: bool

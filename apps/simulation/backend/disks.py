@@ -6,41 +6,73 @@ read slow-disk and full-disk faults from the usual control file (see wal.py).
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from weaklink.apps.simulation.backend.hosts import call_simulator
-
-TEMPORARY_DIRECTORIES = ()
-
-
-def unavailable_reason() -> str:
-    """Return a message that the simulated disk cannot be used on a real host."""
-    return "the simulated disk is available only in simulation"
-
-
-def prepare_disk(node_dir: str) -> list[str]:
-    """Start tracking syncs in a node's data directory, and return an empty command prefix.
-
-    Raises:
-        InfrastructureError: If the simulator cannot track them.
-    """
-    call_simulator("track durability", Path(node_dir).name, node_dir)
-    return []
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts, call_simulator
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.trigger_poller import FileStats
+from weaklink.harness.drivers.live.working_directories import ChangeStorage, WorkingDirectories
 
 
-def sync_all(node_dir: str) -> None:
-    """Make the current contents of a node's data directory survive a power failure."""
-    call_simulator("sync all", Path(node_dir).name)
+class SimulatedProgramDisks(ExternalDisks):
+    """The disks of simulated programs, to which the option `disk_backend` does not apply."""
+
+    async def select_backend(self, hosts: Sequence[Host]) -> None:
+        """Use the simulator's disks, if the plan has disk faults."""
+        if self._disk_actions:
+            self.backend = SimulatedHosts.kind
+
+    async def mount(self, member: ClusterMember) -> Sequence[str]:
+        """Start tracking syncs in a node's data directory, and return an empty command prefix.
+
+        Raises:
+            InfrastructureError: If the simulator cannot track them.
+        """
+        if self.backend:
+            try:
+                call_simulator("track durability", member.name, member.directory)
+            except InfrastructureError as error:
+                raise error.with_context(f"node {member.name}", node=member.name) from None
+        return ()
+
+    async def sync_data(self, member: ClusterMember, prefix: Sequence[str]) -> None:
+        """Make the current contents of a node's data directory survive a power failure."""
+        if self.backend:
+            call_simulator("sync all", member.name)
+
+    async def discard_unsynced(
+        self, member: ClusterMember, *, torn: bool, fraction: float
+    ) -> dict[str, int]:
+        """Have the simulator revert the files of a stopped node to their last synced contents."""
+        lost: dict[str, int] = call_simulator("power loss", member.name, torn, fraction)
+        return {"lost": lost.pop("files"), **lost}
 
 
-def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Have the simulator revert the files of a stopped node to their last synced contents.
+class SimulatedWorkingDirectories(WorkingDirectories):
+    """Leaves the overlays to the simulator, and copies the directories that it cannot protect."""
 
-    If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
-    selects how much.
+    def _select_paths(self, directories: Collection[str]) -> list[Path]:
+        paths = super()._select_paths(directories)
+        return [path for path in paths if not call_simulator("protect", str(path))]
 
-    Returns:
-        The numbers of "files" and "bytes" that were lost; see `power_loss.apply_power_loss`.
-    """
-    lost: dict[str, int] = call_simulator("power loss", Path(node_dir).name, torn, fraction)
-    return lost
+    def _mount_overlays(self, paths: Collection[Path], store: ChangeStorage) -> bool:
+        return False
+
+
+class FileSizeScanner:
+    """Scans one node's data files. Their inodes and timestamps would differ between replays."""
+
+    def __init__(self) -> None:
+        self._stats: FileStats | None = None
+
+    async def stat_files(self, member: ClusterMember) -> FileStats:
+        """Return the result of `host_files.stat_files`, with only the sizes."""
+        only_if_changed = self._stats is not None
+        sizes = call_simulator("file sizes", member.data_dir, only_if_changed)
+        if sizes is not None:
+            self._stats = {path: [0, 0, size] for path, size in sizes.items()}
+        return self._stats or {}

@@ -125,10 +125,7 @@ class SimulatedHosts:
     kind = "simulated"
     capabilities = HostCapabilities(
         controls_clocks=True,
-        controls_disks=True,
-        exposes_file_metadata=False,
         role_poll_interval_s=1.0,  # Frequent queries would dominate the cost of a run.
-        trigger_poll_interval_s=0.05,  # A scan takes no simulated time.
     )
     token = ""
 

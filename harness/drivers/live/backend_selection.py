@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
-from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, FillDisk
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
@@ -45,14 +44,6 @@ def select_hosts(
     `failed` completes when a host is lost. `directory` is the run directory. `reaper` kills the
     nodes' processes if the controller dies.
     """
-    if isinstance(config.system, SupportsContainers):
-        from weaklink.apps.compose.containers.hosts import ContainerHosts
-
-        fills_disks = FillDisk in config.nemesis.required_actions
-        return ContainerHosts(
-            config.system.container_project, directory, reaper, fills_disks=fills_disks
-        )
-
     requested = config.hosts
     names = all_node_ids(config.system)
     shares_network = (
@@ -101,19 +92,13 @@ async def select_fabric(
     Raises:
         InfrastructureError: If the hosts cannot inject the link faults that the plan needs.
     """
-    if hosts.kind == SimulatedHosts.kind:
-        from weaklink.apps.simulation.backend.network import SimulatedFabric
-
-        return SimulatedFabric()
-
     names = all_node_ids(config.system)
     is_external = isinstance(config.system, ExternalSystem)
     backend = options.network_backend
     can_relay = (
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
     )
-    # Containers intercept requests in dedicated relays, which work with any fabric.
-    needs_relays = config.intercepts_requests and hosts.kind != "containers"
+    needs_relays = config.intercepts_requests and not hosts.capabilities.has_own_relays
     if can_relay and (hosts.kind == "local" or needs_relays):
         return _create_relay_fabric(config, hosts)
 

@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 
 from msgspec import UNSET, UnsetType
 
-from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -22,6 +21,7 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, ClusterView
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
+from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.node_state import NodeId, NodeState
@@ -164,7 +164,7 @@ class BlockingCluster:
                 ensure_run_directory(self._config.directory) as directory,
                 temporary_event_loop() as loop,
             ):
-                if self._config.hosts != SimulatedHosts.kind:  # The simulator isolates the run.
+                if not select_cluster_class(self._config).is_sandboxed:
                     unshare.isolate_ipc(directory)
                 self._loop = loop
                 self._task = loop.create_task(self._run_cluster(directory))

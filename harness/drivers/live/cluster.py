@@ -14,7 +14,6 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -73,8 +72,10 @@ class LiveCluster(ABC):
         infrastructure_errors: Failures that are not attributed to the nodes.
         secret: Authenticates the run's connections. It is sent only through control pipes.
         failed: Completes with an error when a host or the fabric is lost.
+        is_sandboxed: Whether another process isolates the controller, and handles its signals.
     """
 
+    is_sandboxed = False
     # How long final states that differ must stay unchanged. Their logs show whether they only lag.
     _quiet_period_s = 1.0
 
@@ -95,15 +96,16 @@ class LiveCluster(ABC):
         self.secret = secrets.token_bytes(32)
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         names = tuple(all_node_ids(config.system))
-        self._reaper = None if config.hosts == SimulatedHosts.kind else RunReaper()
-        self.hosts: HostGroup = (
-            select_hosts(config, directory, options, self._reaper, self.failed)
-            if self._reaper
-            else SimulatedHosts(names, directory)
-        )
+        self._reaper: RunReaper | None = None
+        self.hosts: HostGroup = self._create_hosts(directory)
         self.fabric = NetworkFabric()  # `open` replaces it.
         self._nodes = {name: ClusterMember(name, self.hosts.by_node[name]) for name in names}
         self._supervisor = NodeSupervisor(self.roles, self._on_exit)
+
+    def _create_hosts(self, directory: Path) -> HostGroup:
+        """Create the hosts without opening them, and the reaper if they need one."""
+        self._reaper = RunReaper()
+        return select_hosts(self._config, directory, self._options, self._reaper, self.failed)
 
     @abstractmethod
     async def open(self) -> None:
@@ -159,13 +161,10 @@ class LiveCluster(ABC):
         for member in self._nodes.values():
             if self.is_stub(member.name):  # It reports each line of its log itself.
                 continue
-            if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch_triggers(
-                member.name, self.roles
-            ):
-                continue
-            self._supervisor.run_in_background(
-                poll_triggers(self.triggers, member, self.hosts.capabilities)
-            )
+            self._watch_node(member)
+
+    def _watch_node(self, member: ClusterMember) -> None:
+        self._supervisor.run_in_background(poll_triggers(self.triggers, member))
 
     def is_stub(self, node: NodeId) -> bool:
         """Return whether a node belongs to a stub service, which only ExternalCluster can have."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
@@ -23,12 +23,11 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartNode,
 )
-from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
 from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
-from weaklink.harness.drivers.live.cluster import LiveCluster
+from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
@@ -43,23 +42,6 @@ from weaklink.harness.injection.actions import (
 if TYPE_CHECKING:
     from weaklink.harness.contracts.application import PollerPort
     from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-
-
-def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions) -> LiveCluster:
-    """Create the kind of cluster that runs the plan's system, without starting it."""
-    match config.system:
-        case SupportsContainers():
-            from weaklink.apps.compose.containers.cluster import ContainerCluster
-
-            return ContainerCluster(config, directory, options)
-        case ExternalSystem():
-            from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-
-            return ExternalCluster(config, directory, options)
-        case StdioSystem():
-            return StdioCluster(config, directory, options)
-        case _:
-            return StateMachineCluster(config, directory, options)
 
 
 class LiveEnvironment:
@@ -85,7 +67,7 @@ class LiveEnvironment:
         self.options = config.driver_options(LiveOptions)
         self.options.check_port_range(len(all_node_ids(config.system)))
         self.clock = ControllerClock()
-        self.cluster = _create_cluster(config, directory, self.options)
+        self.cluster = select_cluster_class(config)(config, directory, self.options)
         self._external_cluster: ExternalCluster | None = None
         if isinstance(config.system, ExternalSystem):
             self._external_cluster = cast("ExternalCluster", self.cluster)

@@ -16,7 +16,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -37,6 +36,7 @@ from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
+from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.op import TRACE_F, Op, observation
@@ -82,9 +82,9 @@ class LiveDriver:
             len(all_node_ids(config.system)) * OPEN_FILES_PER_NODE + BASE_OPEN_FILES
         )
         with ensure_run_directory(config.directory) as directory, temporary_event_loop() as loop:
-            is_simulated = config.hosts == SimulatedHosts.kind  # The simulator isolates the run.
+            is_sandboxed = select_cluster_class(config).is_sandboxed
             run = _LiveRun(config, interpreter, on_status, directory)
-            return _run_in_thread(loop, run, None if is_simulated else directory)
+            return _run_in_thread(loop, run, None if is_sandboxed else directory)
 
 
 class _LiveRun:
@@ -360,7 +360,7 @@ def _run_in_thread(
         thread.start()
         try:
             # If another thread receives a signal, its handler runs only once this thread wakes.
-            # A simulated controller gets no real signals, and must not add timers.
+            # A sandboxed controller gets no real signals, and must not add timers.
             while isolated_dir is not None and not future.done():
                 wait([future], _SIGNAL_POLL_INTERVAL_S)
             result = future.result()

@@ -40,7 +40,7 @@ from weaklink.apps.intercept.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, SupportsStubCalls
 from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
-from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
 from weaklink.harness.base.fatal_signals import (
@@ -93,8 +93,9 @@ from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
-from weaklink.harness.drivers.live.disks.backends import SIMULATED_BACKEND, ExternalDisks
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
@@ -106,6 +107,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network_selection import select_network_class
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
@@ -137,9 +139,14 @@ _SIGNAL_DELAY_S = 2.0  # How long a node that a command has signaled may take to
 
 
 class ExternalCluster(LiveCluster):
-    """A cluster whose nodes are external programs."""
+    """A cluster whose nodes are external programs.
+
+    A back end for another kind of hosts is a subclass. It overrides the `_create_...` methods, and
+    the classes of the parts below.
+    """
 
     _disks_class = ExternalDisks
+    _working_directories_class = WorkingDirectories
     _startup_class = StartupSequence
     _quiet_period_s = 10.0  # A program's dump has no log, and its backlog may move in bursts.
 
@@ -148,13 +155,9 @@ class ExternalCluster(LiveCluster):
         system = config.system
         assert isinstance(system, ExternalSystem)
         self.system = system
-        self.network = select_network_class(self.hosts)(config, self.hosts, self._nodes)
-        capabilities = self.hosts.capabilities
-        self._clocks = ExternalClocks(config.nemesis, capabilities)
-        self._disks = self._disks_class(
-            config.nemesis,
-            SIMULATED_BACKEND if capabilities.controls_disks else options.disk_backend,
-        )
+        self.network = self._create_network()
+        self._clocks = ExternalClocks(config.nemesis, self.hosts.capabilities)
+        self._disks = self._disks_class(config.nemesis, options.disk_backend)
         self._adapter_failures = AdapterFailures()
         self.stubs = StubServers(self.network, self.triggers)
         self._launcher = ExternalLauncher(
@@ -175,7 +178,9 @@ class ExternalCluster(LiveCluster):
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
         self.run_directory = directory
         self._trust_directory = directory.absolute() / TRUST_DIRECTORY
-        self._working_directories = WorkingDirectories(directory, config.checkpoint_store)
+        self._working_directories = self._working_directories_class(
+            directory, config.checkpoint_store
+        )
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
         self._step_callbacks: dict[str, Callable[[NodeId], None]] = {}
@@ -207,10 +212,7 @@ class ExternalCluster(LiveCluster):
         network = self.network
         services = {name: system.service_of(name) for name in self._nodes}
         faults = config.step_faults
-        if (
-            any(fault.step.receiver == DISK for fault in faults)
-            and config.hosts != SIMULATED_BACKEND
-        ):
+        if any(fault.step.receiver == DISK for fault in faults) and config.hosts != "simulated":
             raise InfrastructureError(
                 "syncs and renames are observed only in simulation: use `driver: sim`",
                 code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
@@ -237,9 +239,7 @@ class ExternalCluster(LiveCluster):
         await check_fault_programs(self.hosts.controller_host, config.fault_programs)
         await self._disks.select_backend(distinct_hosts(self.hosts))
 
-        self.fabric = await select_fabric(
-            config, self.hosts, self._options, self.secret, self.failed
-        )
+        self.fabric = await self._create_fabric()
         await upload_programs(self._list_uploads(), self.run_directory)
         await self.fabric.open()
         await network.open(self.fabric)
@@ -269,7 +269,7 @@ class ExternalCluster(LiveCluster):
         """Start to poll each node's role, and to watch for crash loops."""
         config = self._config
         role_interval_s = self.hosts.capabilities.role_poll_interval_s
-        if config.session and config.hosts == SIMULATED_BACKEND:
+        if config.session and config.hosts == "simulated":
             role_interval_s = SIMULATED_SESSION_ROLE_INTERVAL_S
         elif config.session:
             role_interval_s = SESSION_ROLE_INTERVAL_S
@@ -287,10 +287,16 @@ class ExternalCluster(LiveCluster):
                 )
             )
 
-    async def _open_hosts(self) -> None:
-        self._working_directories.protect(
-            self._list_working_directories(), self.hosts.kind, self._workspace
+    def _create_network(self) -> ExternalNetwork:
+        return select_network_class(self.hosts)(self._config, self.hosts, self._nodes)
+
+    async def _create_fabric(self) -> NetworkFabric:
+        return await select_fabric(
+            self._config, self.hosts, self._options, self.secret, self.failed
         )
+
+    async def _open_hosts(self) -> None:
+        self._working_directories.protect(self._list_working_directories(), self._workspace)
         await self.hosts.open()
 
     @property
@@ -939,10 +945,7 @@ class ExternalCluster(LiveCluster):
     async def kill(self, node: NodeId) -> ActionResult:
         """Send SIGKILL to all processes of a node, and keep its ports reserved."""
         self.network.hold_ports(node)
-        due = time.monotonic_ns()
-        result = await super().kill(node)
-        delay = (time.monotonic_ns() - due) // MS * MS
-        return replace(result, delay=delay) if self._config.hosts == SIMULATED_BACKEND else result
+        return await super().kill(node)
 
     async def _disconnect(self, node: NodeId) -> None:
         self.network.close_relays(node)

@@ -7,9 +7,6 @@ programs load no library, so a clock fault on either is refused.
 
 A second library (native/reuseport.c) lets programs share their ports with the controller; see
 port_reservation.py.
-
-In simulation no library is needed: the libc shim reads the same control file (see
-apps/simulation/native/libc_shim.c).
 """
 
 from __future__ import annotations
@@ -52,7 +49,7 @@ _GO_BUILDINFO_MAGIC = b"\xff Go buildinf:"
 class ExternalClocks:
     """Injects clock faults into the external programs of one run.
 
-    They do not if `capabilities` says that the hosts control their clocks, as simulated hosts do.
+    They do not if `capabilities` says that the hosts control their clocks.
     """
 
     def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:

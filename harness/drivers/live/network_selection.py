@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from weaklink.apps.simulation.backend.network import SimulatedNetwork
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local_network import LocalNetwork
@@ -17,11 +16,5 @@ def select_network_class(hosts: HostGroup) -> type[ExternalNetwork]:
             return LocalNetwork
         case "namespaces":
             return NamespaceNetwork
-        case "simulated":
-            return SimulatedNetwork
-        case "containers":
-            from weaklink.apps.compose.containers.network import ContainerNetwork
-
-            return ContainerNetwork
         case _:
             return SshNetwork

@@ -116,7 +116,7 @@ class NodeSupervisor:
         """Send SIGKILL to all processes of a node, and return how its main process ended.
 
         Returns:
-            `{"signal": number}` or `{"exit": code}`. A simulated host may add a key that describes
+            `{"signal": number}` or `{"exit": code}`. The host may add a key that describes
                 what the process was doing.
         """
         process = member.process

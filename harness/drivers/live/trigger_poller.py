@@ -1,41 +1,49 @@
 """Poll a program's log and files for the events that trigger faults.
 
-Polling delays a fault by a few milliseconds, and misses files that exist only briefly. Simulated
-Python programs are not polled: they stop at the exact event (see
-apps/simulation/driver.py).
+Polling delays a fault by a few milliseconds, and misses files that exist only briefly.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.injection.triggers import CREATES, LOGS, WRITES, TriggerSet
 
 MIN_POLL_INTERVAL_S = 0.002
 MAX_DUTY_CYCLE = 0.05  # The fraction of the controller's time that polling one node may take.
 
+FileStats = dict[str, list[int]]  # The result of `host_files.stat_files`.
+
+
+async def _stat_data_files(member: ClusterMember) -> FileStats:
+    return await member.host.call(host_files.stat_files, member.data_dir)
+
 
 async def poll_triggers(
     triggers: TriggerSet,
     member: ClusterMember,
-    capabilities: HostCapabilities,
+    stat_files: Callable[[ClusterMember], Awaitable[FileStats]] = _stat_data_files,
+    interval_s: float | None = None,
 ) -> None:
     """Watch a node's log and data files forever, and report changes that may trigger faults.
 
-    Changes are reported to `triggers`. The data files are polled only while the node is active.
+    Args:
+        triggers: Receives the changes.
+        member: The node.
+        stat_files: Scans the node's data files. It is called only while the node is active.
+        interval_s: The time between two scans. None adapts it to the time that a scan takes.
     """
     node = member.name
     host = member.host
     log_offset: int | None = None  # In bytes.
-    previous: dict[str, list[int]] | None = None
+    previous: FileStats | None = None
     while True:
         started = time.monotonic()
         with suppress(InfrastructureError):  # A lost host is reported elsewhere.
@@ -50,20 +58,17 @@ async def poll_triggers(
                     asyncio.get_running_loop().call_exception_handler(context)
                     return
             if triggers.has_verb(CREATES, WRITES) and member.is_active():
-                current = await _stat_files(host, member.data_dir, capabilities, previous)
+                current = await stat_files(member)
                 if previous is not None and previous != current:
                     _report_file_changes(triggers, node, previous, current)
                 previous = current
 
         elapsed_s = time.monotonic() - started
-        await asyncio.sleep(
-            capabilities.trigger_poll_interval_s
-            or max(MIN_POLL_INTERVAL_S, elapsed_s / MAX_DUTY_CYCLE)
-        )
+        await asyncio.sleep(interval_s or max(MIN_POLL_INTERVAL_S, elapsed_s / MAX_DUTY_CYCLE))
 
 
 def _report_file_changes(
-    triggers: TriggerSet, node: str, previous: dict[str, list[int]], current: dict[str, list[int]]
+    triggers: TriggerSet, node: str, previous: FileStats, current: FileStats
 ) -> None:
     for path, stat in current.items():
         old_stat = previous.get(path)
@@ -71,21 +76,3 @@ def _report_file_changes(
             # The first field is the inode, which changes if the file is replaced.
             is_new = old_stat is None or old_stat[0] != stat[0]
             triggers.on_file_change(node, path, is_new=is_new)
-
-
-async def _stat_files(
-    host: Host,
-    directory: str,
-    capabilities: HostCapabilities,
-    previous: dict[str, list[int]] | None,
-) -> dict[str, list[int]]:
-    """Return the result of `host_files.stat_files`, with only the sizes in a simulation.
-
-    `previous` is the result of the last call, which spares the simulator from repeating it.
-    """
-    if capabilities.exposes_file_metadata:
-        return await host.call(host_files.stat_files, directory)
-    sizes = call_simulator("file sizes", directory, previous is not None)
-    if sizes is None:
-        return previous or {}
-    return {path: [0, 0, size] for path, size in sizes.items()}

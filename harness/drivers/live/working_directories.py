@@ -16,7 +16,6 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from weaklink.apps.simulation.backend.hosts import SimulatedHosts, call_simulator
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -31,7 +30,9 @@ _MS_REC_BIND = 0x1000 | 0x4000
 _MNT_DETACH = 2
 
 
-class _Storage(NamedTuple):
+class ChangeStorage(NamedTuple):
+    """Where the changes to the protected directories are stored."""
+
     changes: Path  # Has the copies, and the upper directories of the overlays.
     scratch: Path  # Is on the same mount, and has the overlays' work directories.
     kept: Collection[Path]  # Directories that stay real. One of them contains the two above.
@@ -52,10 +53,7 @@ class WorkingDirectories:
         self.notes: list[RunNote] = []
 
     def protect(
-        self,
-        directories: Collection[str],
-        hosts_kind: str,
-        workspace: CheckpointWorkspace | None = None,
+        self, directories: Collection[str], workspace: CheckpointWorkspace | None = None
     ) -> None:
         """Keep the run's processes from changing `directories`, which are resolved paths.
 
@@ -68,20 +66,18 @@ class WorkingDirectories:
         for directory in directories:
             if not os.path.isdir(directory):
                 raise _make_error(directory, "there is no such directory")
-        paths = _find_outermost(map(Path, directories))
-        if hosts_kind == SimulatedHosts.kind:
-            paths = [path for path in paths if not call_simulator("protect", str(path))]
+        paths = self._select_paths(directories)
         if not paths:
             return
 
         if workspace:
-            store = _Storage(workspace.cwd_changes, workspace.scratch, self._kept)
+            store = ChangeStorage(workspace.cwd_changes, workspace.scratch, self._kept)
         else:
             # The run's temporary directory is removed even if the controller is killed.
             temporary = Path(child_environment()["TMPDIR"]).resolve()
             hidden = Path(tempfile.mkdtemp(prefix=".cwd-", dir=temporary))
-            store = _Storage(hidden, hidden, [*self._kept, temporary])
-        if hosts_kind == SimulatedHosts.kind or not self._mount_overlays(paths, store):
+            store = ChangeStorage(hidden, hidden, [*self._kept, temporary])
+        if not self._mount_overlays(paths, store):
             _check_changes_used(
                 store, {store.changes / path.parts[1] for path in paths if path.name}
             )
@@ -92,7 +88,11 @@ class WorkingDirectories:
         set_directory_copies({})
         self._mounts.close()
 
-    def _mount_overlays(self, paths: Collection[Path], store: _Storage) -> bool:
+    def _select_paths(self, directories: Collection[str]) -> list[Path]:
+        """Return those of `directories` that need an overlay or a copy."""
+        return _find_outermost(map(Path, directories))
+
+    def _mount_overlays(self, paths: Collection[Path], store: ChangeStorage) -> bool:
         """Mount overlays with their data in `store`, and return whether that was possible."""
         if not unshare.has_private_mounts():
             return False
@@ -132,7 +132,7 @@ class WorkingDirectories:
         """Return whether a directory holds Git's or Weaklink's data, which programs do not need."""
         return directory.name == ".git" or holds_results(directory, self._run_dir)
 
-    def _copy(self, source: Path, store: _Storage) -> Path:
+    def _copy(self, source: Path, store: ChangeStorage) -> Path:
         """Copy a directory into `store`, add a note about it, and return the copy."""
         copy = store.changes / source.relative_to(source.anchor)
         copier = _DirectoryCopier(lambda path: path in store.kept or self._is_excluded(path))
@@ -200,7 +200,9 @@ class _DirectoryCopier:
             self.copy(target, copy)
 
 
-def _overlay_directories(directories: Collection[Path], store: _Storage, mounts: ExitStack) -> None:
+def _overlay_directories(
+    directories: Collection[Path], store: ChangeStorage, mounts: ExitStack
+) -> None:
     """Mount an overlay on each directory, and register its removal in `mounts`.
 
     Args:
@@ -246,7 +248,7 @@ def _name_upper(directory: Path) -> str:
     return hashlib.sha256(os.fsencode(directory)).hexdigest()[:16]
 
 
-def _check_changes_used(store: _Storage, used: Collection[Path]) -> None:
+def _check_changes_used(store: ChangeStorage, used: Collection[Path]) -> None:
     """Raise InfrastructureError if the programs would not see some restored changes."""
     if store.changes == store.scratch:  # The run has no checkpoints.
         return

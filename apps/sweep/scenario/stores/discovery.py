@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.apps.services.stubs.system import StubSystem
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 from weaklink.apps.sweep.scenario.stores.redis import RedisReader
 from weaklink.apps.sweep.scenario.stores.sqlite import LocalSqliteSource, SqliteReader, SqliteSource
@@ -226,5 +227,5 @@ def _list_local_sources(
                 owners.setdefault(locate_working_directory(cwd), name)
     for name in programs:
         roots = [path for path, owner in owners.items() if owner == name]
-        uses_timestamps = hosts.capabilities.exposes_file_metadata
+        uses_timestamps = hosts.kind != SimulatedHosts.kind  # They would differ between replays.
         yield name, LocalSqliteSource(roots, list(owners), uses_timestamps)

@@ -60,6 +60,7 @@ class EchoContainers(EchoProgram):
         super().__init__(nodes, timeout, managers)
         self.node_settings = replace(self.node_settings, share_localhost=False)
         names = [*self.nodes, *self.managers]
+        self.hosts_kind = "containers"
         self.container_project = ContainerProject(
             containers={name: describe_container(name, names) for name in names},
             identities={name: NetworkIdentity(hostname=name, aliases=(name,)) for name in names},

@@ -4,7 +4,7 @@ A backend wraps each node's data directory, and is used only if the plan has dis
 
 The FUSE backend (fuse.py) supports all disk faults. The seccomp backend (seccomp.py) intercepts a
 program's syncs on the machine's real disk: it needs no packages, but can only lose and tear
-unsynced writes. Simulated programs get a simulated disk (simulated_programs.py).
+unsynced writes.
 """
 
 from __future__ import annotations
@@ -12,10 +12,9 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Sequence
+from types import ModuleType
 from typing import Any
 
-from weaklink.apps.simulation.backend import disks as simulated_programs
-from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import (
@@ -39,13 +38,10 @@ from weaklink.harness.drivers.live.options import DiskBackend
 from weaklink.harness.drivers.live.shared_int_array import read_slots
 from weaklink.harness.history.node_state import NodeId
 
-SIMULATED_BACKEND = SimulatedHosts.kind
-BACKEND_MODULES = {  # In order of preference.
+BACKEND_MODULES: dict[str, ModuleType] = {  # In order of preference.
     DiskBackend.FUSE: fuse,
     DiskBackend.SYSCALLS: seccomp,
-    SIMULATED_BACKEND: simulated_programs,
 }
-IN_PLACE_BACKENDS = (DiskBackend.SYSCALLS, SIMULATED_BACKEND)  # These mount no file system.
 SYNC_TIMEOUT_S = 60.0
 MAX_MOUNT_POLLS = 1000  # 20 s in total.
 MOUNT_POLL_INTERVAL_S = 0.02
@@ -109,9 +105,9 @@ class ExternalDisks:
             self._cleanup_registered.add(member.name)
             temporary_paths = [f"{directory}/{name}" for name in module.TEMPORARY_DIRECTORIES]
             member.host.register_cleanup(["rm", "-r", "-f", *temporary_paths])
-            if self.backend not in IN_PLACE_BACKENDS:
+            if self.backend == DiskBackend.FUSE:
                 member.host.register_cleanup(fuse.unmount_command(directory))
-        if self.backend in IN_PLACE_BACKENDS:
+        if self.backend != DiskBackend.FUSE:  # The others mount no file system.
             return tuple(command)
         fuse_process = await member.host.start(
             ProcessSpec(
@@ -139,9 +135,7 @@ class ExternalDisks:
 
     async def sync_data(self, member: ClusterMember, prefix: Sequence[str]) -> None:
         """Make all files of a node survive a power failure. `prefix` is the result of `mount`."""
-        if self.backend == SIMULATED_BACKEND:
-            await member.host.call(simulated_programs.sync_all, member.directory)
-        elif self.backend:
+        if self.backend:
             command = [*prefix, "find", member.data_dir, "-type", "f", "-exec", "sync", "{}", "+"]
             result = await member.host.run(command, timeout_s=SYNC_TIMEOUT_S)
             if result.exit_code:
@@ -180,7 +174,7 @@ class ExternalDisks:
             action.truncate,
             self.backend == DiskBackend.FUSE,
         )
-        if evidence and self.backend in IN_PLACE_BACKENDS:
+        if evidence and self.backend and self.backend != DiskBackend.FUSE:
             # These track only the node's own syncs, so a power failure would undo the damage.
             await self.sync_data(member, await self.mount(member))
         return evidence

@@ -1,1 +1,1 @@
-"""Hosts on which a run's processes execute: local, network namespace, SSH or simulated."""
+"""Hosts on which a run's processes execute: local, network namespace or SSH."""

@@ -2,7 +2,7 @@
 
 A `HostGroup` maps each node and manager to its host, and also has the controller's host. All access
 to a machine's processes and files goes through a `Host`, so a node can run on the local network, in
-a network namespace, in a container, or on a remote machine.
+a network namespace, or on a remote machine.
 """
 
 from __future__ import annotations
@@ -113,8 +113,8 @@ class ProcessHandle(Protocol):
         Waits until the change has taken effect.
 
         Returns:
-            For a kill on a simulated host, a description of what the process was doing at that
-                moment. Otherwise None or "".
+            For a kill, a description of what the process was doing at that moment, if the host
+                knows that. Otherwise None or "".
 
         Raises:
             TimeoutError: If a process does not reach the state in time.
@@ -266,26 +266,25 @@ class HostCapabilities(Struct, frozen=True, kw_only=True):
 
     Attributes:
         controls_clocks: Whether the hosts can change a program's clock without a preloaded library.
-        controls_disks: Whether the hosts implement disk faults themselves.
-        exposes_file_metadata: Whether inode numbers and timestamps may be used to detect changes to
-            files. In a simulation, they would differ between runs with the same seed.
+        shares_kernel: Whether all hosts are known to have the same kernel.
+        has_own_relays: Whether a host may relay its node's connections over its loopback
+            interface. The fabric then needs no relays.
+        no_netem_reason: Why netem must not be used on the hosts, or "".
         role_poll_interval_s: The time between two queries for a node's role.
-        trigger_poll_interval_s: The time between two scans of a node's log and files. None adapts
-            it to the time that a scan takes.
     """
 
     controls_clocks: bool = False
-    controls_disks: bool = False
-    exposes_file_metadata: bool = True
+    shares_kernel: bool = False
+    has_own_relays: bool = False
+    no_netem_reason: str = ""
     role_poll_interval_s: float = 0.25
-    trigger_poll_interval_s: float | None = None
 
 
 class HostGroup(Protocol):
     """All hosts of a run.
 
     Attributes:
-        kind: "local", "namespaces", "containers", "ssh" or "simulated".
+        kind: "local", "namespaces", "ssh", or the name of a registered back end.
         capabilities: What the hosts provide.
         token: A short run ID, used in the names of resources that the run creates on hosts.
         controller_host: The controller's host. Nodes reach the controller at its address.
@@ -318,6 +317,5 @@ def distinct_hosts(hosts: HostGroup) -> list[Host]:
 
 def one_host_per_kernel(hosts: HostGroup) -> list[Host]:
     """Return the hosts on which a kernel feature must be probed."""
-    shares_kernel = hosts.kind in ("namespaces", "containers")
     distinct = distinct_hosts(hosts)
-    return distinct[:1] if shares_kernel else distinct
+    return distinct[:1] if hosts.capabilities.shares_kernel else distinct

@@ -88,7 +88,7 @@ class NamespaceHosts:
     """
 
     kind = "namespaces"
-    capabilities = HostCapabilities()
+    capabilities = HostCapabilities(shares_kernel=True)
 
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, subnet: str

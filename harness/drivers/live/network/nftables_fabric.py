@@ -69,8 +69,8 @@ async def nft_unavailable_reason(hosts: HostGroup) -> str:
 
 async def netem_unavailable_reason(hosts: HostGroup) -> str:
     """Return why netem is unusable on these hosts and how to fix that, or "" if it works."""
-    if hosts.kind == "containers":
-        return "containers do not use netem"
+    if hosts.capabilities.no_netem_reason:
+        return hosts.capabilities.no_netem_reason
     for host in one_host_per_kernel(hosts):
         try:
             result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
@@ -257,8 +257,8 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
             address,
             port,
             host.protected_port if is_client_link else 0,
-            # A holder's relay passes data on with the peer's address, so it would match twice.
-            skips_loopback=self._hosts.kind == "containers" and not is_client_link,
+            # A host's relay passes data on with the peer's address, so it would match twice.
+            skips_loopback=self._hosts.capabilities.has_own_relays and not is_client_link,
         )
 
     async def _add_rules(

@@ -1,0 +1,57 @@
+"""The live driver's cluster inside the process simulator."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from weaklink.apps.simulation.backend.disks import (
+    FileSizeScanner,
+    SimulatedProgramDisks,
+    SimulatedWorkingDirectories,
+)
+from weaklink.apps.simulation.backend.hosts import SimulatedHosts
+from weaklink.apps.simulation.backend.network import SimulatedFabric, SimulatedNetwork
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.nemesis import ActionResult
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.trigger_poller import poll_triggers
+from weaklink.harness.history.node_state import NodeId
+
+TRIGGER_POLL_INTERVAL_S = 0.05  # A scan takes no simulated time.
+
+
+class SimulatedProcessCluster(ExternalCluster):
+    """An `ExternalCluster` whose hosts, network and disks are those of the simulator."""
+
+    hosts: SimulatedHosts
+    is_sandboxed = True
+    _disks_class = SimulatedProgramDisks
+    _working_directories_class = SimulatedWorkingDirectories
+
+    def _create_hosts(self, directory: Path) -> SimulatedHosts:
+        return SimulatedHosts(all_node_ids(self._config.system), directory)
+
+    def _create_network(self) -> SimulatedNetwork:
+        return SimulatedNetwork(self._config, self.hosts, self._nodes)
+
+    async def _create_fabric(self) -> SimulatedFabric:
+        return SimulatedFabric()
+
+    def _watch_node(self, member: ClusterMember) -> None:
+        """Have the simulator stop a node at each trigger, or poll the node if it cannot."""
+        if not self.hosts.watch_triggers(member.name, self.roles):
+            scanner = FileSizeScanner()
+            self._supervisor.run_in_background(
+                poll_triggers(self.triggers, member, scanner.stat_files, TRIGGER_POLL_INTERVAL_S)
+            )
+
+    async def kill(self, node: NodeId) -> ActionResult:
+        """Kill a node. The result says how long the kill waited for a send or a file change."""
+        due = time.monotonic_ns()
+        result = await super().kill(node)
+        return replace(result, delay=(time.monotonic_ns() - due) // MS * MS)
