@@ -25,7 +25,7 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
-from weaklink.harness.compat.command_renames import REMOVED_OPTIONS, translate_arguments
+from weaklink.harness.cli.old_names import explain_old_name
 
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
@@ -119,10 +119,6 @@ def _parse_and_invoke(command: click.Command, program_name: str, argv: list[str]
 
         return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
 
-    argv, warnings = translate_arguments(command, argv)
-    for warning in warnings:
-        print(warning, file=sys.stderr)
-
     # Calling the command directly would turn Ctrl-C into an exit code and discard its notes.
     with command.make_context(program_name, argv) as context:
         from weaklink.harness.cli.terminal import print_plan_warnings
@@ -138,10 +134,10 @@ def _parse_and_invoke(command: click.Command, program_name: str, argv: list[str]
 def _describe_unknown_option(error: click.NoSuchOption) -> str:
     """Return the message for an unknown option, with Weaklink's suggestion instead of Click's."""
     name = error.option_name
-    if name in REMOVED_OPTIONS:
-        return REMOVED_OPTIONS[name]
     params = error.ctx.command.get_params(error.ctx) if error.ctx else []
     options = [option for param in params for option in param.opts if option.startswith("--")]
+    if explanation := explain_old_name(name, options):
+        return explanation
     if suggestion := find_suggestion(name, options):
         return f"No such option {name!r}: {suggestion.question}"
     return f"No such option {name!r}."

@@ -11,7 +11,6 @@ from collections.abc import Sequence
 
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.interpreter import tune_interpreter
-from weaklink.harness.compat.command_renames import resolve_name
 
 # These commands may simulate the user's code, which requires a fixed hash seed.
 SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "mutate", "shrink", "replay", "sweep"})
@@ -25,7 +24,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """
     if arguments is None:
         name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
-        if resolve_name(name, SIMULATING_COMMANDS) in SIMULATING_COMMANDS:
+        if name in SIMULATING_COMMANDS:
             hash_seed.reexec_with_fixed_hash_seed()
         tune_interpreter()
     from weaklink.harness.cli.app import app

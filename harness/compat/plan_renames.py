@@ -5,7 +5,6 @@ from __future__ import annotations
 from weaklink.apps.intercept.steps import RENAMED_EFFECTS
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.compat.application_renames import REQUEST_RENAMES, SYSTEM_RENAMES
-from weaklink.harness.compat.message_renames import MESSAGE_RENAMES
 from weaklink.harness.compat.rename_rules import (
     RemovedOption,
     RenamedComponent,
@@ -192,6 +191,5 @@ RENAMES = (
     *_DATABASES,
     *_WORKLOADS,
     *_FAULTS,
-    *MESSAGE_RENAMES,
     *REQUEST_RENAMES,
 )

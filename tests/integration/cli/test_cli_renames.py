@@ -1,60 +1,48 @@
-"""Deprecated command and option names keep working, with a warning."""
+"""An old command or option gets an error that says what replaces it."""
 
 from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.cli.app import app
+from tests.support.paths import ROOT
+from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.cli.main import main
-from weaklink.harness.compat.command_renames import translate_arguments
+from weaklink.harness.cli.old_names import RENAMED
 from weaklink.harness.store.triage import _safe_repro_command
 
 pytestmark = pytest.mark.quick
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "warning_count"),
+    ("arguments", "replacement"),
     [
-        ("-v explore raft --budget=0s", "-v fuzz raft --max-time=0s", 2),
-        ("doubt p --seeds 2 --seeds 3", "mutate p --runs-per-mutation 2 --runs-per-mutation 3", 2),
-        ("check - --pictures p --time-limit 1s", "check - --plot-dir p --timeout 1s", 2),
-        ("check --unique --level x h", "check --require-unique-values --consistency-models x h", 2),
-        ("github --pictures --results r", "github --upload-images --results-dir r", 2),
-        ("run known --time-limit 1s", "run known --time-limit 1s", 0),
-        (
-            "run p --set --junit --results --cluster",
-            "run p --set --junit --results-dir --cluster",
-            1,
-        ),
-        ("new -o r ./kvd --results x", "init -o r ./kvd --results x", 1),
-        (
-            "maelstrom test --results r -- --results",
-            "maelstrom test --results-dir r -- --results",
-            1,
-        ),
-        ("nonsense --results r", "nonsense --results r", 0),
+        ("-v explore raft", "`fuzz`"),
+        ("fuzz raft --budget=0s", "`--max-time`"),
+        ("check - --pictures p", "`--plot-dir`"),
+        ("github --pictures", "`--upload-images`"),
+        ("check - --time-limit 1s", "`--timeout`"),
+        ("maelstrom test --results r", "`--results-dir`"),
+        ("bugs --list", "python -m bench.bugs"),
+        ("claims --list", "python -m bench.papers"),
     ],
 )
-def test_only_command_and_option_names_are_translated(
-    old: str, new: str, warning_count: int
+def test_old_name_is_an_error_that_names_its_replacement(
+    arguments: str, replacement: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    arguments, warnings = translate_arguments(app, old.split())
-    assert (arguments, len(warnings)) == (new.split(), warning_count)
+    assert main(arguments.split()) == EXIT_USAGE
+    assert replacement in capsys.readouterr().err
 
 
-def test_deprecated_command_runs_with_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["known", "--help"]) == 0
-    out, err = capsys.readouterr()
-    assert out.startswith("Usage: weaklink demo ")
-    assert err == "warning: `known` is deprecated; use `demo`\n"
-
-
-@pytest.mark.parametrize(("name", "module"), [("bugs", "bench.bugs"), ("claims", "bench.papers")])
-def test_moved_command_names_its_replacement(
-    name: str, module: str, capsys: pytest.CaptureFixture[str]
+def test_new_name_is_not_offered_to_a_command_without_it(
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    assert main([name, "--list"]) == 254
-    assert f"python -m {module}" in capsys.readouterr().err
+    assert main(["schema", "--budget", "1s"]) == EXIT_USAGE
+    assert "--max-time" not in capsys.readouterr().err
+
+
+def test_documentation_lists_every_renamed_command_and_option() -> None:
+    page = (ROOT / "docs/how-to/upgrade.md").read_text(encoding="utf-8")
+    assert [(old, new) for old, new in RENAMED if f"`{old}` → `{new}`" not in page] == []
 
 
 @pytest.mark.parametrize("saved", ["weaklink run a.yaml", "weaklink fuzz raft --max-time 0s"])

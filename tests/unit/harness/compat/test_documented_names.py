@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from tests.support.paths import ROOT
-from weaklink.harness.compat import command_renames, plan_renames
+from weaklink.harness.compat import plan_renames
 from weaklink.harness.compat.rename_rules import RenamedComponent, RenamedKey, RenamedValue
 
 
-def test_table_has_every_renamed_command_flag_key_and_value() -> None:
-    renames = list(command_renames.RENAMES)
+def test_table_has_every_renamed_key_and_value() -> None:
+    renames = []
     for rule in plan_renames.RENAMES:
         if isinstance(rule, RenamedKey):
             renames.append((rule.path.rpartition(".")[2], rule.new))
