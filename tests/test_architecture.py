@@ -71,7 +71,6 @@ IO_BOUNDARY = (
     "weaklink.harness.runner.saving",
     "weaklink.harness.runner.publishing.web_browser",
     "weaklink.harness.search.campaign",
-    "weaklink.harness.search.mutate",
     "weaklink.apps.sweep.scenario.browser_prompt",
     "weaklink.apps.sweep.scenario.command",
     "weaklink.apps.sweep.scenario.command_engine",

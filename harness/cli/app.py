@@ -22,7 +22,6 @@ COMMANDS = (
     searching.fuzz,
     searching.sweep,
     searching.accept,
-    searching.mutate,
     inspecting.check,
     inspecting.report,
     inspecting.merge,

@@ -15,7 +15,7 @@ YAML_SUFFIXES = (".yaml", ".yml")
 # Section title -> command names, in the order of `weaklink --help`.
 COMMAND_SECTIONS = {
     "Run": ("run", "demo", "replay", "shell", "maelstrom"),
-    "Search": ("sweep", "accept", "fuzz", "chaos", "shrink", "mutate"),
+    "Search": ("sweep", "accept", "fuzz", "chaos", "shrink"),
     "Inspect": ("check", "report", "merge", "github", "list"),
     "Set up": ("init", "validate", "schema", "doctor"),
 }

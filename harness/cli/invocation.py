@@ -36,7 +36,6 @@ CHECKING_COMMANDS = (
     "demo",
     "fuzz",
     "maelstrom",
-    "mutate",
     "run",
     "shrink",
     "sweep",

@@ -13,7 +13,7 @@ from weaklink.harness.base import hash_seed
 from weaklink.harness.base.interpreter import tune_interpreter
 
 # These commands may simulate the user's code, which requires a fixed hash seed.
-SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "mutate", "shrink", "replay", "sweep"})
+SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "shrink", "replay", "sweep"})
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

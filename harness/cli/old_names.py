@@ -32,6 +32,8 @@ RENAMED = (
 REMOVED = {
     "bugs": "Run `python -m bench.bugs` in a checkout of the Weaklink repository.",
     "claims": "Run `python -m bench.papers` in a checkout of the Weaklink repository.",
+    "mutate": "To confirm that a plan detects a bug, run it against a version of your system "
+    "that has one.",
     "--native": "To translate a Compose file for the simulator by hand, see "
     "docs/how-to/compose.md#simulate-the-project",
 }

@@ -131,7 +131,7 @@ ClientFactory = Callable[[NodeId, NodeId, Random], ClientStateMachine]
 
 
 class DriverConfigHook(Protocol):
-    """Changes a `DriverConfig` after it has been built, for example to inject a mutation.
+    """Changes a `DriverConfig` after it has been built.
 
     A driver that rebuilds the configuration in another process pickles the hook, applies it there,
     and copies `effect` back when the run ends.
@@ -143,7 +143,7 @@ class DriverConfigHook(Protocol):
     effect: str
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Return a copy of `config` with this hook's changes, such as an injected mutation."""
+        """Return a copy of `config` with this hook's changes."""
         ...
 
 

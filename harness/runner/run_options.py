@@ -69,7 +69,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         is_cancelable: Whether an interrupt discards the run, without a note.
         command: The command that reproduces the run.
         started: The start time to record, with a time zone. None means now.
-        hook: Changes the driver's setup, for example to inject a mutation. Checkers do not see it.
+        hook: Changes the driver's setup. Checkers do not see it.
         on_status: Called several times a second with the status and all operations so far.
         on_directory: Called with the run's directory as soon as it exists.
         on_verdict: Called as soon as all verdicts are known, with a result that has the final

@@ -10,8 +10,8 @@ from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.corruption import CorruptionChecker
 from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
+from weaklink.harness.client.read_ops import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.contracts.checker import Checker, Verdict
-from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import OPERATIONS, Plan
 from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.building.plan_builder import CheckablePlan

@@ -11,6 +11,7 @@ from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.client.read_ops import find_custom_read_ops, is_read
 from weaklink.harness.client.served import classify_operation, is_served
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
@@ -18,7 +19,6 @@ from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH,
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.recovery import extensible_time_limit
 from weaklink.harness.generator.work_limits import until_event_limit, until_outage
-from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.lasting_faults import (

@@ -15,7 +15,6 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
@@ -67,14 +66,6 @@ class BuiltPlan(CheckablePlan, frozen=True):
     system: System
     faults: Sequence[NemesisPackage]
     application: ApplicationPort | None
-
-    @property
-    def read_operations(self) -> frozenset[str]:
-        """The operations that the clients of an external system declare to be read-only."""
-        if not isinstance(self.system, ExternalSystem):
-            return frozenset()
-        provider = self.application.clients if self.application else self.system
-        return provider.client_settings.read_operations
 
 
 def as_plan(runnable: Plan | BuiltPlan) -> Plan:

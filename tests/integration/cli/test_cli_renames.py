@@ -22,6 +22,7 @@ pytestmark = pytest.mark.quick
         ("github --pictures", "`--upload-images`"),
         ("check - --time-limit 1s", "`--timeout`"),
         ("maelstrom test --results r", "`--results-dir`"),
+        ("mutate raft-bank", "was removed"),
         ("bugs --list", "python -m bench.bugs"),
         ("claims --list", "python -m bench.papers"),
     ],

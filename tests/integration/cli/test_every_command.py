@@ -60,7 +60,6 @@ CASES = {
     "list": Case("", "stale"),
     "maelstrom": Case("test -w echo --bin maelstrom/echo.py --time-limit 2 --rate 200", "PASS"),
     "merge": Case("results --results-dir merged", "Stale read", EXIT_FAILED),
-    "mutate": Case("good", "detected"),
     "replay": Case("latest", "identical", EXIT_FAILED),
     "report": Case("latest", "report.html"),
     "run": Case("good", "PASS"),

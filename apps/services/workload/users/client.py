@@ -142,9 +142,6 @@ class UserClient:
         self._number = number
         self._session: UserSession | None = None
         self._start_count = self._exception_streak = 0
-        # A mutation that repeats an invocation must send the same values again.
-        self._last_index = -1
-        self._unique_numbers = list[int]()
 
     async def start_before_workload(self) -> None:
         """Call `on_start` until it succeeds, or until a retry is pointless."""
@@ -197,12 +194,8 @@ class UserClient:
         session = self._session
         operation = factory.operations[op.f]
         assert session is not None
-        if op.index != self._last_index:
-            self._last_index = op.index
-            self._unique_numbers = []
         activity = Activity(
             timeout_s,
-            self._unique_numbers,
             is_operation=True,
             retry_for_s=operation.retry_for / SECOND,
         )

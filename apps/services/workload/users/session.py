@@ -107,7 +107,6 @@ class Activity:
 
     Args:
         timeout_s: The time limit, in seconds.
-        unique_numbers: The numbers that `User.unique` returns first. New ones are appended.
         is_operation: Whether the call may record fields.
         retry_for_s: For how much of `timeout_s` requests are retried. The rest limits each attempt.
 
@@ -119,7 +118,6 @@ class Activity:
     def __init__(
         self,
         timeout_s: float,
-        unique_numbers: list[int] | None = None,
         *,
         is_operation: bool = False,
         retry_for_s: float = 0,
@@ -128,8 +126,7 @@ class Activity:
         self.retry_deadline = time.monotonic() + retry_for_s
         self.timeout_s = timeout_s
         self.deadline = time.monotonic() + timeout_s
-        self.unique_numbers = [] if unique_numbers is None else unique_numbers
-        self.unique_count = self.status_checks = self.result_checks = 0
+        self.status_checks = self.result_checks = 0
         self.requests = RequestLog()
         self.fields: Mapping[str, Any] = {}  # Replaced, never changed: other threads read it.
         self.is_abandoned = False
@@ -377,12 +374,8 @@ class UserSession:
         self.login_paths = self.activity.requests.find_login_paths()
 
     def next_unique(self) -> int:
-        """Return the next unique number of the current activity."""
-        activity = self.activity
-        if activity.unique_count == len(activity.unique_numbers):
-            activity.unique_numbers.append(next(self._population.unique_numbers))
-        activity.unique_count += 1
-        return activity.unique_numbers[activity.unique_count - 1]
+        """Return a number that no user has received yet."""
+        return next(self._population.unique_numbers)
 
     def record(self, fields: Mapping[str, Any]) -> None:
         """Add fields to the current operation."""

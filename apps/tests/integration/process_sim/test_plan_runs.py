@@ -13,8 +13,6 @@ import yaml
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.mutation import MUTATIONS
-from weaklink.harness.mutation.mutating_client import Mutation
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
@@ -82,14 +80,10 @@ def make_store_plan(
     return build.load_built_plan(Path("plan.yaml")).plan
 
 
-def run_without_report(
-    plan: Plan, retention: Retention = Retention.HISTORIES, mutation: Mutation | None = None
-) -> RunResult:
+def run_without_report(plan: Plan, retention: Retention = Retention.HISTORIES) -> RunResult:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
-        return run_plan(
-            plan, RunOptions(results_dir=Path("results"), retention=retention, hook=mutation)
-        )
+        return run_plan(plan, RunOptions(results_dir=Path("results"), retention=retention))
 
 
 def read_node_log(result: RunResult, node: str = "n1") -> str:
@@ -156,13 +150,6 @@ def test_violation_between_backup_and_restore_fails_the_run() -> None:
             )
         )
         assert result.results["linearizable"].verdict == verdict
-
-
-def test_mutation_applies_to_clients_of_a_simulated_program() -> None:
-    plan = make_store_plan()
-    mutation = MUTATIONS["old"](plan)
-    assert run_without_report(plan, mutation=mutation).results["linearizable"].verdict == "invalid"
-    assert mutation.effect
 
 
 def test_generated_plans_keep_the_node_count_of_a_program() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -285,16 +284,6 @@ def test_bug_in_the_module_is_an_error_with_its_line(
 
     assert main(["run", str(plan), "--results-dir", str(tmp_path / "results")]) == EXIT_USAGE
     assert f"shop_test.py:{line}: AttributeError" in "".join(capsys.readouterr())
-
-
-@pytest.mark.real
-@pytest.mark.parametrize("name", ["order", "insert", "read", "close", "txn"])
-def test_mutations_of_python_operations_are_detected(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
-) -> None:
-    plan = write_plan(tmp_path, re.sub(r"\border\b(?!-)", name, SHOPPER))
-    main(["mutate", str(plan), "--runs-per-mutation", "1", "--jobs", "1"])
-    assert capsys.readouterr().out.count("  detected, by `stored") == 2
 
 
 CHARGES = """

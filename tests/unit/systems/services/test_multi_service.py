@@ -86,7 +86,8 @@ def test_services_start_after_those_that_they_depend_on() -> None:
 
 def test_name_of_an_operation_does_not_make_it_read_only() -> None:
     workload = {"operations": {"read": {"post": "/search"}, "order": {"post": "/orders"}}}
-    assert not load_built_plan(shop_plan(workload=workload)).read_operations
+    application = load_built_plan(shop_plan(workload=workload)).application
+    assert application and not application.clients.client_settings.read_operations
 
 
 def test_service_placeholders_expand_to_addresses() -> None:

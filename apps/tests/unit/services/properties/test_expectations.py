@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -10,7 +9,6 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from tests.support.paths import ROOT
 from weaklink.apps.services.properties.assessment import Assessment
 from weaklink.apps.services.properties.evaluations import (
     Evaluation,
@@ -236,15 +234,16 @@ def test_lookups_are_combined(expect: Any, results: list[Any], code: str) -> Non
     assert short_code(assess_evaluation(prop, evaluation, OperationLog(), None)) == code
 
 
-DOCUMENTED_MUTATIONS = re.findall(
-    r"^\| `(expect: .+?)` \| (\w+) \| (\w+) \|$",
-    (ROOT / "docs/reference/mutation-testing.md").read_text(),
-    re.MULTILINE,
+@pytest.mark.parametrize(
+    ("expectation", "dropped", "duplicated"),
+    [
+        ('expect: {contains_each: "{order.id}"}', "detected", "detected"),
+        ('expect: {contains_each: "{order.id}"}, occurs: at_least_once', "detected", "permitted"),
+        ('expect: {contains_each: "{order.id}"}, occurs: at_most_once', "permitted", "detected"),
+        ('expect: "{order.count}"', "detected", "detected"),
+    ],
 )
-
-
-@pytest.mark.parametrize(("expectation", "dropped", "duplicated"), DOCUMENTED_MUTATIONS)
-def test_property_detects_mutations_as_documented(
+def test_property_detects_dropped_and_duplicated_orders(
     expectation: str, dropped: str, duplicated: str
 ) -> None:
     def classify(orders: list[int]) -> str:

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from tests.support.mutations import op_semantics
+from tests.support.mutations.mutating_client import Interception, Mutation
+from tests.support.mutations.op_semantics import APPEND, NON_REPEATABLE_OPS
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import describe_invocation, format_unquoted
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, info, ok
-from weaklink.harness.mutation import op_semantics
-from weaklink.harness.mutation.mutating_client import Interception, Mutation
-from weaklink.harness.mutation.op_semantics import APPEND, NON_REPEATABLE_OPS
 from weaklink.harness.plan.schema import Plan
 
 # For each key: (micro-operation type, written value, previous value).
@@ -25,8 +25,8 @@ MAX_RECENT_TXNS = 20
 class WriteMutation(Mutation):
     """A mutation of a write. It is injected again if the write is overwritten unobserved."""
 
-    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        super().__init__(plan, read_ops)
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
         # Mutated keys that have not been read since.
         self._unobserved_keys: frozenset[Any] = frozenset()
         # Values that may have been written to those keys since.
@@ -78,15 +78,11 @@ class WriteMutation(Mutation):
 class DroppedWrite(WriteMutation):
     """Acknowledges a write without sending it to the system."""
 
-    description = "a write is acknowledged and dropped"
-    inapplicable_reason = "no client writes anything"
-
-    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        super().__init__(plan, read_ops)
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
         # The last ok (invocation, completion), by `f` and by `(f, key)`.
         self._last_calls: dict[Any, tuple[Op, Op]] = {}
         self._last_completions: dict[Any, Op] = {}  # The last ok completion of each process.
-        self._fields: dict[str, list[Mapping[str, Any]]] = {}  # Of ok custom operations, by `f`.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
         """Acknowledge the first suitable write after `start_time` without sending it.
@@ -98,8 +94,6 @@ class DroppedWrite(WriteMutation):
             if completion.type == OK:
                 self._last_calls[op.f] = self._last_calls[op.f, op.key] = op, completion
                 self._last_completions[op.process] = completion
-                if self._has_custom_operations:
-                    self._fields.setdefault(op.f, []).append(completion.value)
             return completion
         if read_micro_ops := op_semantics.get_read_micro_ops(op):
             completion = yield replace(op, value=read_micro_ops)
@@ -115,9 +109,7 @@ class DroppedWrite(WriteMutation):
 
     def _can_drop(self, op: Op) -> bool:
         """Return whether `op` is a write whose response can be faked."""
-        return op_semantics.is_write(op, self.read_ops) and (
-            op.f in self._last_calls or op.f == "txn"
-        )
+        return op_semantics.is_write(op) and (op.f in self._last_calls or op.f == "txn")
 
     def _fake_completion(self, op: Op) -> Op:
         """Invent a successful completion for the write `op`, which is not sent to the system.
@@ -130,8 +122,6 @@ class DroppedWrite(WriteMutation):
                 self._last_calls.get((op.f, op.key)) or self._last_calls[op.f]
             )
             value = op_semantics.fake_response(op, previous_op, previous_completion.value)
-        if self._has_custom_operations:
-            value = op_semantics.fake_fields(op, value, self._fields[op.f])
         if op.process not in self._last_completions:
             return ok(op, value)
         last = self._last_completions[op.process]
@@ -147,11 +137,8 @@ class DroppedWrite(WriteMutation):
 class StaleRead(Mutation):
     """Returns an old value to a client that has already seen a newer one."""
 
-    description = "an old value is read"
-    inapplicable_reason = "no client rereads a value that has changed"
-
-    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        super().__init__(plan, read_ops)
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
         # By (process, session, query): the most recent distinct results, as (node, value).
         self._past_responses: dict[Any, list[tuple[Any, Any]]] = {}
 
@@ -163,7 +150,7 @@ class StaleRead(Mutation):
         completion = yield op
         if completion.type != OK:
             return completion
-        query = op_semantics.get_query_key(op, self.read_ops)
+        query = op_semantics.get_query_key(op)
         if query is not None and now >= self.start_time and not self.effect:
             for value in self._find_stale_values(
                 (op.process, completion.session, query), completion.node
@@ -172,7 +159,7 @@ class StaleRead(Mutation):
                     f"{describe_invocation(op)} returned the stale value {format_unquoted(value)}"
                 )
                 return replace(completion, value=value)
-        for inferred_query, value in op_semantics.infer_read_results(op, completion, self.read_ops):
+        for inferred_query, value in op_semantics.infer_read_results(op, completion):
             responses = self._past_responses.get(
                 (op.process, completion.session, inferred_query), []
             )
@@ -207,11 +194,8 @@ class DuplicateRequest(WriteMutation):
     follows a later write to the same key.
     """
 
-    description = "a request is executed twice"
-    inapplicable_reason = "no write can be repeated, or the system rejected every repetition"
-
-    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        super().__init__(plan, read_ops)
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
         self._pending_duplicate: Op | None = None  # A register write to repeat later.
         self._is_due = False  # Whether another write to its key has been acknowledged.
 
@@ -239,7 +223,7 @@ class DuplicateRequest(WriteMutation):
             or op.f in NON_REPEATABLE_OPS
         ):
             return completion
-        if not op_semantics.is_write(op, self.read_ops):
+        if not op_semantics.is_write(op):
             return completion
         if keys := self.get_overwritten_keys(op):
             if self._pending_duplicate is None:
@@ -257,19 +241,11 @@ class DuplicateRequest(WriteMutation):
 class FracturedRead(Mutation):
     """Shows a multi-key read only some of the writes of a committed transaction."""
 
-    description = "a read sees half a transaction"
-    inapplicable_reason = "no read covers several keys that one transaction wrote"
-
-    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        super().__init__(plan, read_ops)
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
         # The writes of multi-key transactions, newest last.
         self._recent_txns: list[TxnWrites] = []
         self._latest_values: dict[Any, Any] = {}  # The last observed value of each key.
-
-    @classmethod
-    def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Return whether the workload has multi-key operations: transactions or transfers."""
-        return "txn" in operations or "transfer" in operations
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
         """Forward `op` to the system, and return its completion, possibly falsified.

@@ -1,21 +1,18 @@
 """What mutations need to know about operations: which read, which write, and what they reveal.
 
-An operation that is not listed here, such as a user-defined one, is assumed to be a write.
+An operation that is not listed here is assumed to be a write.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET
 
+from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.history.op import Op
 
-READ_OPS = frozenset(
-    {"read", "read-init", "elements", "exists", "getData", "getChildren", "sync", "requests"}
-)
 # These are not plain writes, or their responses cannot be faked.
 NON_WRITE_OPS = frozenset(
     {"dequeue", "take", "drain", "poll", "assign", "release", "resign", "close", "multi"}
@@ -31,27 +28,6 @@ WRITE = "w"
 APPEND = "append"
 
 QueryKey = Hashable
-_UNREACHED_OFFSET = 1_000_000  # No counter advances this far during a run.
-_MIN_RANDOM_ID_LENGTH = 10
-_CHANGED_CHARACTERS = 6
-# Keeps digits and hexadecimal letters in their class, so that the format of an ID stays valid.
-_ROTATED = str.maketrans("0123456789abcdefABCDEF", "5678901234defabcDEFABC")
-
-
-def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
-    """Return the names of a plan's custom operations that are read-only.
-
-    >>> find_custom_read_ops({"order": {"post": "/orders"}, "look": {"get": "/orders"}})
-    frozenset({'look'})
-    """
-    return frozenset(
-        name
-        for name, requests in operations.items()
-        if all(
-            "get" in request or str(request.get("sql")).lower().startswith("select")
-            for request in (requests if isinstance(requests, list) else [requests])
-        )
-    )
 
 
 def get_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
@@ -63,25 +39,10 @@ def get_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
     return op.value if is_known else ()
 
 
-def is_read(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
-    """Return whether `op` is named in `read_ops` or is a read-only transaction.
-
-    >>> from weaklink.harness.history.op import invoke
-    >>> is_read(invoke("read")), is_read(invoke("order")), is_read(invoke("txn", [["r", 1, None]]))
-    (True, False, True)
-    """
-    return op.f in read_ops or (
-        bool(get_micro_ops(op)) and all(f == READ for f, _, _ in get_micro_ops(op))
-    )
-
-
-def is_write(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
-    """Return whether `op` is a write that a mutation can drop or duplicate.
-
-    `read_ops` names the operations that only read.
-    """
+def is_write(op: Op) -> bool:
+    """Return whether `op` is a write that a mutation can drop or duplicate."""
     is_log = op.f == "txn" and not get_micro_ops(op)  # A transaction on a log may also poll.
-    return not (is_read(op, read_ops) or op.f in NON_WRITE_OPS or is_log)
+    return not (is_read(op) or op.f in NON_WRITE_OPS or is_log)
 
 
 def get_overwritten_keys(op: Op) -> frozenset[Any]:
@@ -117,21 +78,19 @@ def get_accessed_keys(op: Op) -> frozenset[Any]:
     )
 
 
-def get_query_key(op: Op, read_ops: Collection[str] = READ_OPS) -> QueryKey | None:
+def get_query_key(op: Op) -> QueryKey | None:
     """Return a hashable identifier of what a read asks for, or None if `op` is not a read.
 
     Two reads have the same identifier if they request the same data.
     """
-    if not is_read(op, read_ops):
+    if not is_read(op):
         return None
     if op.f == "txn":
         return tuple(key for _, key, _ in get_micro_ops(op))
     return op.f.removesuffix("-init"), op.key, repr(op.value)
 
 
-def infer_read_results(
-    op: Op, completion: Op, read_ops: Collection[str] = READ_OPS
-) -> Iterator[tuple[QueryKey, Any]]:
+def infer_read_results(op: Op, completion: Op) -> Iterator[tuple[QueryKey, Any]]:
     """Yield `(read identifier, value)` for the data that a completed operation reveals.
 
     For example, a write of 5 implies that reading its key returns 5. The identifiers are those of
@@ -142,7 +101,7 @@ def infer_read_results(
     >>> list(infer_read_results(write, ok(write, 5))) == [(get_query_key(invoke("read", key=1)), 5)]
     True
     """
-    query = get_query_key(op, read_ops)
+    query = get_query_key(op)
     for f, key, value in get_micro_ops(completion):
         if f != APPEND:
             yield (key,), [[READ, key, value]]
@@ -216,47 +175,6 @@ def fake_response(op: Op, previous_op: Op, previous_response: Any) -> Any:
         previous_response,
         dict(zip(_iter_leaves(previous_op.value), _iter_leaves(op.value), strict=False)),
     )
-
-
-def fake_fields(
-    op: Op, response: Mapping[str, Any], earlier: Sequence[Mapping[str, Any]]
-) -> dict[str, Any]:
-    """Return the fields of a custom operation that is acknowledged without being sent.
-
-    `response` is modeled on the last of the `earlier` completions. A field that has never had the
-    same value twice is an identifier, and gets a new value, as it would from the system.
-
-    >>> from weaklink.harness.history.op import invoke
-    >>> earlier = [{"id": 1, "state": "new"}, {"id": 2, "state": "new"}]
-    >>> fake_fields(invoke("order", {}), earlier[-1], earlier)
-    {'id': 1000002, 'state': 'new'}
-    """
-    fields = {**response, **op.value}
-    for name in fields.keys() - op.value.keys():
-        values = [other[name] for other in earlier if name in other]
-        is_identifier = len(set(map(repr, values))) == len(values)
-        if is_identifier and fields[name] in values:
-            fields[name] = _invent_identifier(values)
-    return fields
-
-
-def _invent_identifier(values: Sequence[Any]) -> Any:
-    """Return a value in the format of the last of `values` that the system will not generate.
-
-    >>> _invent_identifier(["order-9", "order-10"]), _invent_identifier(["65a1f0c29e77"])
-    ('order-1000010', '65a1f0f74b22')
-    """
-    last = values[-1]
-    if type(last) in (int, float):
-        return last + _UNREACHED_OFFSET
-    if not isinstance(last, str):
-        return last
-    has_fixed_length = {len(str(value)) for value in values} == {len(last)}
-    if has_fixed_length and len(last) >= _MIN_RANDOM_ID_LENGTH:
-        tail = re.sub("[g-zG-Z]", "0", last[-_CHANGED_CHARACTERS:]).translate(_ROTATED)
-        return last[:-_CHANGED_CHARACTERS] + tail
-    changed = re.sub(r"\d+(?=\D*$)", lambda match: str(int(match[0]) + _UNREACHED_OFFSET), last)
-    return changed if changed != last else f"{last}0"
 
 
 def _iter_leaves(value: Any) -> Iterator[Any]:

@@ -1,22 +1,19 @@
-"""Each workload's checks detect or permit each mutation, as documented.
-
-The test cases come from the table in docs/reference/mutation-testing.md.
-"""
+"""Each workload's checks detect or permit each mutation."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from random import Random
 from typing import Any
 
 import pytest
-import yaml
 from msgspec.structs import replace
 
 from tests.support.fakes.generator_runner import run_generator
+from tests.support.mutations import MUTATIONS
+from tests.support.mutations.mutating_client import MutatingClient
+from tests.support.mutations.response_mutations import _fracture_read
 from tests.support.options import build_workload
-from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
@@ -24,20 +21,12 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, invoke, ok
-from weaklink.harness.mutation import MUTATIONS
-from weaklink.harness.mutation.mutating_client import MutatingClient
-from weaklink.harness.mutation.permitted_anomalies import PERMITTED_MUTATIONS, explain_why_permitted
-from weaklink.harness.mutation.response_mutations import _fracture_read
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
 
-MUTATION_DOCS = ROOT / "docs/reference/mutation-testing.md"
-TABLE_ROW = re.compile(
-    r"^\| (For programs: )?(`.*?) \| (\S+) \| (\S+) \| (\S+) \| (\S+) \|$", re.MULTILINE
-)
 # Workloads in these modules need znodes, which InMemoryStore does not implement.
 ZNODE_WORKLOAD_MODULES = ("weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree")
 PHASE_DURATION = SECOND
@@ -218,38 +207,55 @@ def run_mutation(
     return mutation.effect, detected_by
 
 
-def documented_cases() -> Iterator[tuple[str, dict[str, Any], str, str]]:
-    """Yield `(workload, options, mutation, expected outcome)` for each cell of the table."""
-    for program, first_cell, *cells in TABLE_ROW.findall(MUTATION_DOCS.read_text()):
-        code_spans = re.findall(r"`(.*?)`", first_cell)
-        options = {
-            k: v
-            for code_span in code_spans
-            if ": " in code_span
-            for k, v in yaml.safe_load(code_span).items()
-        }
-        for name in (code_span for code_span in code_spans if ": " not in code_span):
-            for mutation, expected in zip(("dropped", "old", "twice", "half"), cells, strict=True):
-                yield f"program {name}" if program else name, options, mutation, expected
-
-
-CASES = list(documented_cases())
-
-
-@pytest.mark.parametrize(("name", "options", "mutation", "expected"), CASES)
-def test_mutation_is_permitted_only_where_documented(
-    name: str, options: dict[str, Any], mutation: str, expected: str
-) -> None:
-    factory = (
-        WORKLOADS_BY_SYSTEM["program"][name[8:]] if name.startswith("program") else REGISTRY[name]
-    )
-    workload_options = {
-        key: value for key, value in options.items() if not key.startswith("system.")
-    }
-    checks = build_workload(
-        factory, nodes=("n1", "n2", "n3"), rng=Random(0), **workload_options
-    ).checkers
-    assert bool(explain_why_permitted(checks, options, mutation)) is (expected == "permitted")
+# The workload, its options, and the outcome of each of MUTATIONS. A "permitted" anomaly does not
+# violate what the workload checks. With "-", there is no operation that the mutation could affect.
+OUTCOMES = [
+    ("register", {"read_ratio": 0.5}, "detected detected detected -"),
+    ("cas-register", {"read_ratio": 0.5}, "detected detected detected -"),
+    ("kv", {"read_ratio": 0.5}, "detected detected detected -"),
+    ("load", {"read_ratio": 0.5}, "detected detected detected -"),
+    ("kv", {"read_mode": "eventual", "system.name": "craq"}, "detected detected detected -"),
+    ("append", {}, "detected detected detected detected"),
+    ("rw-register", {}, "detected detected detected detected"),
+    ("list-append", {}, "detected detected detected detected"),
+    ("append", {"level": "serializable"}, "detected permitted detected detected"),
+    ("append", {"level": "read-committed"}, "permitted permitted detected permitted"),
+    ("bank", {}, "permitted permitted permitted detected"),
+    ("jepsen:counter", {}, "detected detected detected -"),
+    ("set-full", {}, "detected detected detected -"),
+    ("causal", {}, "detected detected detected -"),
+    ("counter", {}, "detected detected detected -"),
+    ("set", {}, "detected permitted detected -"),
+    ("set", {"duplicates": True}, "detected permitted permitted -"),
+    ("comments", {}, "detected permitted permitted -"),
+    ("causal-reverse", {}, "detected permitted permitted -"),
+    ("sequential", {}, "permitted permitted permitted -"),
+    ("long-fork", {}, "permitted permitted - -"),
+    ("adya", {}, "detected - - -"),
+    ("kafka", {}, "detected - detected -"),
+    ("queue", {}, "detected - detected -"),
+    ("total-queue", {}, "detected - permitted -"),
+    ("unordered-queue", {}, "permitted - detected -"),
+    ("lock", {}, "detected - permitted -"),
+    ("lease-lock", {}, "detected - permitted -"),
+    ("election", {}, "detected - permitted -"),
+    ("config", {}, "detected detected - -"),
+    ("tree", {}, "detected detected permitted -"),
+    ("barrier", {}, "- - - -"),
+    ("herd", {}, "- - - -"),
+    ("counter-herd", {}, "- - - -"),
+    ("program cas-register", {}, "detected detected detected -"),
+    ("program counter", {}, "detected detected detected -"),
+    ("program bank", {}, "permitted permitted permitted detected"),
+    ("program queue", {}, "detected - permitted -"),
+    ("program queue", {"duplicates": False}, "detected - detected -"),
+    ("program lock", {}, "detected - - -"),
+]
+CASES = [
+    (name, options, mutation, expected)
+    for name, options, outcomes in OUTCOMES
+    for mutation, expected in zip(MUTATIONS, outcomes.split(), strict=True)
+]
 
 
 @pytest.mark.parametrize(
@@ -284,12 +290,9 @@ def test_fractured_read_hides_only_the_last_element_of_a_list() -> None:
     assert _fracture_read(op, [x, ["r", "y", [2, 4]]], writes) is None
 
 
-def test_documentation_lists_every_workload_and_every_reason() -> None:
-    documented = {name for name, *_ in CASES}
-    documented.add("etcd-robustness")  # Not in the table: no simulated system supports it.
+def test_every_workload_is_listed() -> None:
+    listed = {name for name, *_ in CASES}
+    listed.add("etcd-robustness")  # Not in the table: no simulated system supports it.
     program = WORKLOADS_BY_SYSTEM["program"]
     own = [name for name in program if program[name] is not REGISTRY.get(name)]
-    assert documented >= {*REGISTRY, *(f"program {name}" for name in own)}
-    _, _, section = MUTATION_DOCS.read_text().partition("## Permitted mutations")
-    reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", section, re.MULTILINE)
-    assert reasons == [(rule.check, rule.mutation, rule.reason) for rule in PERMITTED_MUTATIONS]
+    assert listed >= {*REGISTRY, *(f"program {name}" for name in own)}

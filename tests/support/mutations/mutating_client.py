@@ -13,7 +13,7 @@ client receives:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable
+from collections.abc import Generator, Iterable
 from functools import partial
 from random import Random
 from typing import Any
@@ -23,11 +23,9 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import ClientWrapper, DriverConfig
-from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.state_machine import ClientStateMachine, CompleteOp, Effect, Message
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.mutation.op_semantics import READ_OPS
 from weaklink.harness.plan.schema import Plan
 
 # Yields requests to the system, receives their completions, and returns the client's completion.
@@ -40,47 +38,12 @@ class Mutation:
     Attributes:
         start_time: The anomaly is injected at the first opportunity after this time, which is
             chosen at random between 10% and 50% of the time limit.
-        read_ops: The names of read-only operations: the built-in ones and those passed in.
         effect: A description of what was injected. Empty until then.
     """
 
-    description = ""  # The mutation's label in the results table.
-    inapplicable_reason = ""  # Shown if the run offers no opportunity to inject it.
-
-    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+    def __init__(self, plan: Plan) -> None:
         self.start_time = round(random_stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
-        self._has_custom_operations = plan.has_custom_operations
-        if self._has_custom_operations:
-            self.read_ops = frozenset(f"`{name}`" for name in read_ops)
-        else:
-            self.read_ops = READ_OPS | frozenset(read_ops)
         self.effect = ""
-
-    @classmethod
-    def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Return whether this anomaly can be injected into a plan.
-
-        `operations` are the names of the plan's client operations, and `action_types` the action
-        classes that its faults use.
-        """
-        return True
-
-    def handle(self, op: Op, now: Nanos) -> Interception:
-        """Call `intercept`, which sees the name of a user's operation in backticks.
-
-        A name such as `insert` or `read` then implies nothing about what the operation does.
-        """
-        if not self._has_custom_operations:
-            return (yield from self.intercept(op, now))
-        steps = self.intercept(replace(op, f=f"`{op.f}`"), now)
-        try:
-            request = next(steps)
-            while True:
-                response = yield replace(request, f=request.f.strip("`"))
-                request = steps.send(replace(response, f=f"`{response.f}`"))
-        except StopIteration as stop:
-            completion: Op = stop.value
-            return replace(completion, f=op.f)
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
         """Handle one client operation, possibly injecting the anomaly.
@@ -90,14 +53,10 @@ class Mutation:
         """
         return (yield op)
 
-    def wrap_nemesis(self, nemesis: Nemesis) -> Nemesis:
-        """Return the nemesis unchanged. A mutation that alters faults overrides this."""
-        return nemesis
-
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Return a copy of `config` whose clients and nemesis are wrapped by this mutation."""
+        """Return a copy of `config` whose clients are wrapped by this mutation."""
         wrap_client = partial(self._wrap_client, config.wrap_client)
-        return replace(config, nemesis=self.wrap_nemesis(config.nemesis), wrap_client=wrap_client)
+        return replace(config, wrap_client=wrap_client)
 
     def _wrap_client(
         self, inner: ClientWrapper | None, client: ClientStateMachine, name: NodeId, rng: Random
@@ -118,7 +77,7 @@ class MutatingClient:
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Pass a new operation to the mutation, which decides what the wrapped client sends."""
-        return self._resume(self._mutation.handle(op, now), None, now)
+        return self._resume(self._mutation.intercept(op, now), None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
         """Forward a message to the wrapped client, letting the mutation alter completions."""
