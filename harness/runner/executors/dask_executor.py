@@ -36,7 +36,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.drivers.live.hosts import ssh_upload
+from weaklink.harness.drivers.live.hosts import code_archive
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory, unpack_archive
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.system_config import effective_traits
@@ -105,7 +105,7 @@ def poll_unordered(
         try:
             _check_worker_versions(client)
             plugin_name = f"weaklink-{uuid4().hex}"
-            plugin = _SubprocessPoolPlugin(ssh_upload.build_full_archive())
+            plugin = _SubprocessPoolPlugin(code_archive.build_full_archive())
             try:
                 _call_with_timeout(client, client.register_plugin, plugin, plugin_name)
                 yield from _distribute_tasks(client, plugin_name, fn, items, jobs, timeout_s)
@@ -348,7 +348,7 @@ def _rename_directory(files: FileContents, old: str, new: str) -> FileContents:
 class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
     """A Dask worker plugin that executes tasks in a pool of Weaklink subprocesses."""
 
-    def __init__(self, archive: ssh_upload.CodeArchive) -> None:
+    def __init__(self, archive: code_archive.CodeArchive) -> None:
         self._archive_name = archive.name
         self._archive_data = archive.to_zip_bytes()
 

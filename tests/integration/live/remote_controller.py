@@ -9,7 +9,7 @@ import asyncio
 import sys
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts import ssh_upload
+from weaklink.harness.drivers.live.hosts import code_archive
 from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
@@ -17,7 +17,7 @@ from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 async def start_remote_process(address: str, token: str) -> None:
     host = SshHost(parse_ssh_target(address), SshOptions(), Path("/nowhere"), token, str)
-    await host.connect(ssh_upload.build_agent_archives("raft"))
+    await host.connect(code_archive.build_agent_archives("raft"))
     node_dir = host.node_directory("n1")
     task = ProcessSpec(
         name="n1", directory=node_dir, log_path=f"{node_dir}/node.log", argv=("sleep", "60")

@@ -22,7 +22,7 @@ from tests.support.live.ssh_servers import (
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli import main
-from weaklink.harness.drivers.live.hosts import ssh_upload
+from weaklink.harness.drivers.live.hosts import code_archive
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
@@ -67,7 +67,7 @@ def fetch_host_ip(address: str, options: SshOptions = SshOptions()) -> str:  # n
     async def connect() -> str:
         host = SshHost(parse_ssh_target(address), options, Path("/nowhere"), "t" * 12, str)
         try:
-            await host.connect(ssh_upload.build_agent_archives("raft"))
+            await host.connect(code_archive.build_agent_archives("raft"))
             return (await host.run(["hostname", "-I"])).stdout.decode().strip()
         finally:
             await host.close()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.drivers.live.hosts import ssh_upload
+from weaklink.harness.drivers.live.hosts import code_archive
 from weaklink.systems import REGISTRY
 
 BUILD_SYSTEMS_SCRIPT = """
@@ -27,7 +27,7 @@ assert not any("site-packages" in place for place in places), places
 """
 
 
-def unpack_archives(archives: tuple[ssh_upload.CodeArchive, ...], directory: Path) -> list[str]:
+def unpack_archives(archives: tuple[code_archive.CodeArchive, ...], directory: Path) -> list[str]:
     """Unpack each archive into a subdirectory, and return their paths."""
     for archive in archives:
         with zipfile.ZipFile(io.BytesIO(archive.to_zip_bytes())) as file:
@@ -51,7 +51,7 @@ def test_bare_python_runs_nodes_from_the_archives(
     )
     monkeypatch.syspath_prepend(str(source_dir))
     paths = unpack_archives(
-        ssh_upload.build_agent_archives("sent_system.main:Own"), tmp_path / "there"
+        code_archive.build_agent_archives("sent_system.main:Own"), tmp_path / "there"
     )
     systems = sorted(set(REGISTRY) - {"maelstrom"})  # Maelstrom needs a user's program.
     process = subprocess.run(
@@ -69,14 +69,16 @@ def test_archive_name_is_derived_from_content(
     file = tmp_path / "own_module.py"
     monkeypatch.syspath_prepend(str(tmp_path))
     file.write_text("A = 1\n")
-    packages, first = ssh_upload.build_agent_archives("own_module:A")
-    assert ssh_upload.build_agent_archives("own_module:A") == (packages, first)
-    assert first.to_zip_bytes() == ssh_upload.build_agent_archives("own_module:A")[1].to_zip_bytes()
+    packages, first = code_archive.build_agent_archives("own_module:A")
+    assert code_archive.build_agent_archives("own_module:A") == (packages, first)
+    assert (
+        first.to_zip_bytes() == code_archive.build_agent_archives("own_module:A")[1].to_zip_bytes()
+    )
     file.write_text("A = 2\n")
-    packages_again, second = ssh_upload.build_agent_archives("own_module:A")
+    packages_again, second = code_archive.build_agent_archives("own_module:A")
     assert packages_again == packages and second.name != first.name
 
 
 def test_missing_custom_system_module_is_a_user_error() -> None:
     with pytest.raises(UserError, match="no module named 'no_such_module'; add its directory to"):
-        ssh_upload.build_agent_archives("no_such_module:Factory")
+        code_archive.build_agent_archives("no_such_module:Factory")

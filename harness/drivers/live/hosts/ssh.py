@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.hosts import agent_protocol, ssh_upload
+from weaklink.harness.drivers.live.hosts import agent_protocol, code_archive, ssh_upload
 from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, SshChannelTransport
 from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
@@ -174,7 +174,7 @@ class SshHost:
         self._opened_at = 0.0
         self._closing = False
 
-    async def connect(self, archives: Sequence[ssh_upload.CodeArchive]) -> None:
+    async def connect(self, archives: Sequence[code_archive.CodeArchive]) -> None:
         """Log in over SSH, upload the code that the host lacks, and start the remote agent.
 
         Raises:
@@ -304,7 +304,7 @@ class SshHost:
         for process in self._processes.values():
             process.mark_exited()
 
-    def _open_channel(self, archives: Sequence[ssh_upload.CodeArchive]) -> paramiko.Channel:
+    def _open_channel(self, archives: Sequence[code_archive.CodeArchive]) -> paramiko.Channel:
         """Log in, upload the code, start the remote agent, and return its SSH channel. Blocks."""
         transport = log_in(resolve_host_config(self._target, self._ssh_options), self._ssh_options)
         self._transport = transport
@@ -480,7 +480,7 @@ class SshHosts:
 
     async def open(self) -> None:
         """Connect to all hosts and start their agents. If any host fails, raise the first error."""
-        archives = await asyncio.to_thread(ssh_upload.build_agent_archives, self._system)
+        archives = await asyncio.to_thread(code_archive.build_agent_archives, self._system)
         results = await asyncio.gather(
             *(host.connect(archives) for host in self._hosts), return_exceptions=True
         )
