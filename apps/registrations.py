@@ -5,6 +5,29 @@ Every process of Weaklink loads this module, so it must import nothing.
 
 # Commands and the Python API
 
+PUBLIC_NAMES = {  # public_names.pyi repeats them for type checkers.
+    "Indeterminate": "weaklink.apps.services.workload.users.api:Indeterminate",
+    "Rejected": "weaklink.apps.services.workload.users.api:Rejected",
+    "User": "weaklink.apps.services.workload.users.api:User",
+    "always": "weaklink.apps.services.workload.users.api:always",
+    "eventually": "weaklink.apps.services.workload.users.api:eventually",
+    "operation": "weaklink.apps.services.workload.users.api:operation",
+    "OperationRecord": "weaklink.apps.services.workload.users.json_values:OperationRecord",
+    "PropertyRun": "weaklink.apps.services.workload.users.property_run:PropertyRun",
+    "simulation": "weaklink.apps.simulation.api:simulation",
+    "sweep": "weaklink.apps.sweep.api:sweep",
+    "CaseFinished": "weaklink.apps.sweep.events:CaseFinished",
+    "FindingsConfirmed": "weaklink.apps.sweep.events:FindingsConfirmed",
+    "StepsRecorded": "weaklink.apps.sweep.events:StepsRecorded",
+    "SweepProgress": "weaklink.apps.sweep.events:SweepProgress",
+    "CaseReport": "weaklink.apps.sweep.report.sweep_report:CaseReport",
+    "SweepResult": "weaklink.apps.sweep.result:SweepResult",
+}
+FIXTURE_CLASSES = {"simulation": "weaklink.apps.pytest_fixture:SimulationFixture"}
+
+# Native code
+
+KERNEL_MODULES = ("weaklink.apps.intercept.protocols.postgres_kernels",)
 
 # Plans and their components
 

@@ -1,19 +1,13 @@
-"""The library entry points, `weaklink.run`, `weaklink.start` and `weaklink.simulation`."""
+"""The library entry points, `weaklink.run` and `weaklink.start`."""
 
 from __future__ import annotations
 
-import os
-import shlex
-import sys
 from collections.abc import Mapping
 from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from weaklink.apps.simulation.api import Simulation
-from weaklink.apps.simulation.options import DEFAULT_START_TIME
-from weaklink.harness.base.durations import parse_timestamp
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import Cluster
@@ -27,7 +21,10 @@ from weaklink.harness.runner.executors.subprocess_run import (
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import simulates_user_code
 from weaklink.harness.runner.publishing.reports import refresh_index
-from weaklink.harness.runner.reproduction.repro_command import format_repro_command
+from weaklink.harness.runner.reproduction.repro_command import (
+    format_current_command,
+    format_repro_command,
+)
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
@@ -85,36 +82,6 @@ def start(
     return Cluster(*load_system(source, overrides), disk_faults=disk_faults)
 
 
-def simulation(
-    seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
-) -> Simulation:
-    """Create a deterministic simulation for Python programs.
-
-    Use the result to start programs, partition the network and advance the simulated time. It is a
-    context manager: on exit it stops every program, and an exception is annotated with the state of
-    each.
-
-    Args:
-        seed: The random seed. The same seed reproduces the same run.
-        start_time: The initial wall-clock time, such as "2030-01-31 23:59:50". None selects a fixed
-            default.
-        schedule_depth: A value from 1 to 3 occasionally delays threads and messages to expose
-            races. 0 disables this.
-
-    Returns:
-        A simulation in which no program is running yet.
-
-    Raises:
-        ValueError: If `start_time` is not a valid date.
-    """
-    return Simulation(
-        seed,
-        _current_command(),
-        parse_timestamp(start_time) if start_time else DEFAULT_START_TIME,
-        schedule_depth,
-    )
-
-
 def load_and_run_plan(
     plan: str | Path | Mapping[str, Any], overrides: tuple[str, ...], results_dir: Path
 ) -> tuple[RunResult, Plan]:
@@ -124,7 +91,9 @@ def load_and_run_plan(
     )
     loaded_plan = built.plan
     flags = plan_loader.PlanOverrides(set_options=overrides, results_dir=results_dir)
-    command = format_repro_command(loaded_plan, flags) if loaded_plan.path else _current_command()
+    command = (
+        format_repro_command(loaded_plan, flags) if loaded_plan.path else format_current_command()
+    )
     # A plan defined in code refers to objects of this process, which a test may have modified.
     can_use_subprocess = loaded_plan.path and not loaded_plan.system.name.startswith("__main__:")
     needs_subprocess = (
@@ -155,9 +124,3 @@ def _resolve_plan_file(plan: str | Path) -> Path:
     if len(files) > 1:
         raise UserError(f"{plan}: expected one plan, found {len(files)}")
     return files[0]
-
-
-def _current_command() -> str:
-    """Return the shell command that reruns the current pytest test, or else this program."""
-    test_id = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
-    return shlex.join(["pytest", test_id] if test_id else sys.orig_argv)

@@ -1,4 +1,4 @@
-"""A pytest plugin for running plans, clusters and simulations in a project's tests.
+"""A pytest plugin for running plans and clusters in a project's tests.
 
     def test_store(weaklink):
         weaklink("plans/mine.yaml", "seed=3")
@@ -12,20 +12,21 @@ from __future__ import annotations
 import sys
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack
-from datetime import datetime
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 if TYPE_CHECKING:
-    from weaklink.apps.simulation.api import Simulation
     from weaklink.harness.cluster.client import Cluster
     from weaklink.harness.store.run_result import RunResult
 
 
 class WeaklinkFixture:
-    """Provides `weaklink.run`, `weaklink.start` and `weaklink.simulation` to one test.
+    """Provides `weaklink.run` and `weaklink.start` to one test.
+
+    An optional package adds methods by registering a subclass in `FIXTURE_CLASSES`.
 
     Args:
         directory: The test's temporary directory, in which runs are stored.
@@ -33,7 +34,6 @@ class WeaklinkFixture:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self.simulations: list[Simulation] = []
         self.clusters: list[Cluster] = []
 
     def __call__(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> RunResult:
@@ -71,32 +71,31 @@ class WeaklinkFixture:
         self.clusters.append(start(plan, *overrides, disk_faults=disk_faults))
         return self.clusters[-1]
 
-    def simulation(
-        self, seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
-    ) -> Simulation:
-        """Create a simulation that is closed when the test ends.
+    def annotate(self, error: BaseException) -> None:
+        """Add notes to the exception of a failed test. Clusters add their own."""
 
-        If the test fails, its report includes the seed, the command that reproduces it, and the
-        last output of each program. The arguments are those of `weaklink.simulation`.
-        """
-        from weaklink.harness.api import simulation
+    def close(self) -> None:
+        """Stop everything that the test has started."""
+        with ExitStack() as cleanup:
+            for cluster in self.clusters:
+                cleanup.callback(cluster.close)
 
-        self.simulations.append(
-            simulation(seed, start_time=start_time, schedule_depth=schedule_depth)
-        )
-        return self.simulations[-1]
+
+@cache
+def _build_fixture_class() -> type[WeaklinkFixture]:
+    """Return a class with the methods of all registered subclasses."""
+    from weaklink.harness.base.extensions import ExtensionPoint
+
+    subclasses = ExtensionPoint[type[WeaklinkFixture]]("FIXTURE_CLASSES").values()
+    return type("WeaklinkFixture", (*subclasses, WeaklinkFixture), {})
 
 
 @pytest.fixture
 def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
-    """Provide `weaklink(plan)`, `weaklink.start(plan)` and `weaklink.simulation()`."""
-    fixture = WeaklinkFixture(tmp_path)
+    """Provide `weaklink(plan)`, and methods such as `weaklink.start(plan)`."""
+    fixture = _build_fixture_class()(tmp_path)
     yield fixture
-    with ExitStack() as cleanup:
-        for simulation in fixture.simulations:
-            cleanup.callback(simulation.close)
-        for cluster in fixture.clusters:
-            cleanup.callback(cluster.close)
+    fixture.close()
 
 
 def _open_clusters(item: pytest.Item) -> list[Cluster]:
@@ -106,7 +105,7 @@ def _open_clusters(item: pytest.Item) -> list[Cluster]:
         return []
     clusters = []
     for value in getattr(item, "funcargs", {}).values():
-        if type(value) is WeaklinkFixture:
+        if issubclass(type(value), WeaklinkFixture):
             clusters += value.clusters
         elif type(value) is module.Cluster:  # `isinstance` would evaluate lazy proxies.
             clusters.append(value)
@@ -124,13 +123,10 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-    """Add the state of each open cluster and simulation to the exception of a failed test."""
+    """Add the state of everything that a failed test has started to its exception."""
     if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
         for cluster in _open_clusters(item):
             cluster.annotate(call.excinfo.value)
     fixture = getattr(item, "funcargs", {}).get("weaklink")
     if call.excinfo is not None and isinstance(fixture, WeaklinkFixture):
-        for simulation in (
-            simulation for simulation in fixture.simulations if not simulation.is_closed
-        ):
-            call.excinfo.value.add_note(simulation.failure_summary())
+        fixture.annotate(call.excinfo.value)

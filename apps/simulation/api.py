@@ -9,6 +9,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -18,7 +19,14 @@ from weaklink.apps.simulation.host import GuestProcess, guest_environment
 from weaklink.apps.simulation.network import EPHEMERAL_PORTS, STREAM
 from weaklink.apps.simulation.options import DEFAULT_START_TIME
 from weaklink.apps.simulation.simulator import ProcessSimulator
-from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration, parse_duration
+from weaklink.harness.base.durations import (
+    MS,
+    SECOND,
+    Nanos,
+    format_duration,
+    parse_duration,
+    parse_timestamp,
+)
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.log import LOGGER, log_command
@@ -35,10 +43,41 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
 )
 from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S, FaultInjector
+from weaklink.harness.runner.reproduction.repro_command import format_current_command
 
 POLL_INTERVAL = 10 * MS  # How often `Simulation.run` evaluates an `until` condition.
 READY_TIMEOUT_S = 60.0  # For killed programs to listen again.
 OUTPUT_TAIL_LINES = 10  # Per program, in a failure summary.
+
+
+def simulation(
+    seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
+) -> Simulation:
+    """Create a deterministic simulation for Python programs.
+
+    Use the result to start programs, partition the network and advance the simulated time. It is a
+    context manager: on exit it stops every program, and an exception is annotated with the state of
+    each.
+
+    Args:
+        seed: The random seed. The same seed reproduces the same run.
+        start_time: The initial wall-clock time, such as "2030-01-31 23:59:50". None selects a fixed
+            default.
+        schedule_depth: A value from 1 to 3 occasionally delays threads and messages to expose
+            races. 0 disables this.
+
+    Returns:
+        A simulation in which no program is running yet.
+
+    Raises:
+        ValueError: If `start_time` is not a valid date.
+    """
+    return Simulation(
+        seed,
+        format_current_command(),
+        parse_timestamp(start_time) if start_time else DEFAULT_START_TIME,
+        schedule_depth,
+    )
 
 
 class SimulatedProgram:

@@ -14,15 +14,16 @@ import weaklink
 
 # Section title -> prefixes of the modules that define its names. The first match applies.
 SECTIONS = {
-    "Running plans and simulations": ("harness.api", "harness.cluster"),
-    "Searches": ("harness.search", "apps.sweep.report.sweep_report"),
+    "Running plans": ("harness.api", "harness.cluster"),
+    "Searches": ("harness.search",),
     "Histories": ("harness.history", "harness.store"),
     "Models": ("checker.models",),
     "Checkers": ("checker", "harness.contracts.checker", "harness.contracts.findings"),
     "Adapters for external systems": ("harness.contracts.external_system",),
     "Faults": ("harness.contracts.nemesis",),
     "Systems, clients and workloads": ("harness.contracts", "harness.client"),
-    "Options, durations and errors": ("",),
+    "Options, durations and errors": ("harness",),
+    "Testing applications": ("apps",),
 }
 _RETURNED_TYPES_NOTE = (
     "The functions and methods above return these types. `weaklink` does not export them."
@@ -32,14 +33,15 @@ _RETURNED_TYPES_NOTE = (
 def format_api_reference() -> str:
     """Return MyST Markdown with a directive for each exported name and each returned type."""
     sections: dict[str, list[str]] = {title: [] for title in SECTIONS}
-    for name, module in weaklink._HOME.items():
+    for name, import_path in weaklink._load_public_names().import_paths.items():
+        module = import_path.removeprefix("weaklink.").partition(":")[0]
         title = next(title for title, prefixes in SECTIONS.items() if module.startswith(prefixes))
         sections[title].append(_format_directive(f"weaklink.{module}", name))
     sections["Returned types"] = [_RETURNED_TYPES_NOTE] + [
         _format_directive(cls.__module__, cls.__name__) for cls in find_returned_types()
     ]
     return "\n\n".join(
-        block for title, blocks in sections.items() for block in (f"## {title}", *blocks)
+        block for title, blocks in sections.items() if blocks for block in (f"## {title}", *blocks)
     )
 
 

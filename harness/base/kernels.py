@@ -25,8 +25,27 @@ import os
 import sys
 from functools import cache
 from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
-from importlib.util import source_hash, spec_from_file_location
+from importlib.util import module_from_spec, source_hash, spec_from_file_location
 from pathlib import Path
+
+# Links are not resolved, because the simulator preloads only modules below the package's path.
+_PACKAGE_DIR = Path(__file__).absolute().parents[2]
+
+
+def _list_optional_kernels() -> list[str]:
+    """Return the `KERNEL_MODULES` that optional packages register; see extensions.py.
+
+    The registrations are loaded by their paths, because the build hook cannot import `weaklink`.
+    """
+    modules = []
+    for path in sorted(_PACKAGE_DIR.glob("*/registrations.py")):
+        spec = spec_from_file_location("registrations", path)
+        assert spec is not None and spec.loader is not None
+        registrations = module_from_spec(spec)
+        spec.loader.exec_module(registrations)
+        modules += vars(registrations).get("KERNEL_MODULES", ())
+    return modules
+
 
 KERNEL_MODULES = (  # The slowest to compile come first.
     "weaklink.checker.linearizability.search.native.frontier_kernel",
@@ -39,15 +58,13 @@ KERNEL_MODULES = (  # The slowest to compile come first.
     "weaklink.checker.linearizability.monitors.register_zones",
     "weaklink.checker.linearizability.search.native.depth_first_kernel",
     "weaklink.harness.history.formats.cell_kernels",
-    "weaklink.apps.intercept.protocols.postgres_kernels",
+    *_list_optional_kernels(),
 )
 # Cython generates this module. It has the support code that each kernel would otherwise repeat.
 SHARED_MODULE = "weaklink.harness.base.cython_shared"
 EXTENSION_MODULES = (*KERNEL_MODULES, SHARED_MODULE)
 SLOWDOWN = "long or highly concurrent histories are checked up to 100 times more slowly"
 
-# Links are not resolved, because the simulator preloads only modules below the package's path.
-_PACKAGE_DIR = Path(__file__).absolute().parents[2]
 C_TYPES_PATH = _PACKAGE_DIR / "harness/base/c_types.pxd"
 EXTENSION_DIR = _PACKAGE_DIR / "harness/_compiled"
 

@@ -104,3 +104,9 @@ def executable_name() -> str:
     path = invoked_as.absolute()
     cwd = Path.cwd()
     return str(path.relative_to(cwd) if path.is_relative_to(cwd) else path)
+
+
+def format_current_command() -> str:
+    """Return the shell command that reruns the current pytest test, or else this program."""
+    test_id = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
+    return shlex.join(["pytest", test_id] if test_id else sys.orig_argv)

@@ -92,7 +92,8 @@ def source_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Copy the loader and the kernels' sources, and create empty files as their extensions."""
     monkeypatch.delenv("WEAKLINK_NATIVE", raising=False)
     sources = map(kernels.source_path, kernels.KERNEL_MODULES)
-    for path in (Path(kernels.__file__), kernels.C_TYPES_PATH, *sources):
+    registrations = ROOT.glob("*/registrations.py")
+    for path in (Path(kernels.__file__), kernels.C_TYPES_PATH, *sources, *registrations):
         copy = tmp_path / path.resolve().relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, copy)
@@ -117,6 +118,15 @@ def test_extensions_are_not_used_after_a_source_is_edited(source_copy: Path, sou
     loader = run_loader(source_copy)
     assert not any(map(loader["_ExtensionFinder"].find_spec, kernels.EXTENSION_MODULES))
     assert "older than its sources" in loader["explain_uncompiled_kernels"]()
+
+
+def test_kernels_of_an_optional_package_count_only_while_it_is_present(source_copy: Path) -> None:
+    package = source_copy / "optional"
+    package.mkdir()
+    (package / "registrations.py").write_text('KERNEL_MODULES = ("weaklink.optional.loops",)')
+    assert "weaklink.optional.loops" in run_loader(source_copy)["KERNEL_MODULES"]
+    shutil.rmtree(package)
+    assert run_loader(source_copy)["are_kernels_compiled"]()
 
 
 def test_no_extension_is_used_if_one_is_missing(source_copy: Path) -> None:

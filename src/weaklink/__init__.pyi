@@ -1,0 +1,152 @@
+# The public API, for type checkers and editors. They cannot follow the lazy imports of __init__.py,
+# or discover the names that an optional package registers.
+
+from weaklink.apps.public_names import *  # noqa: F403
+from weaklink.checker.api import check as check
+from weaklink.checker.bounded_staleness import BoundedStalenessChecker as BoundedStalenessChecker
+from weaklink.checker.linearizability.checker import (
+    LinearizabilityChecker as LinearizabilityChecker,
+)
+from weaklink.checker.models import MODELS as MODELS
+from weaklink.checker.models.base import (
+    BLIND as BLIND,
+    OBSERVER as OBSERVER,
+    UNKNOWN as UNKNOWN,
+    UPDATE as UPDATE,
+    Model as Model,
+)
+from weaklink.checker.models.collections import (
+    AppendListModel as AppendListModel,
+    FifoQueueModel as FifoQueueModel,
+    PriorityQueueModel as PriorityQueueModel,
+    SetModel as SetModel,
+    StackModel as StackModel,
+)
+from weaklink.checker.models.counter import (
+    CounterModel as CounterModel,
+    UniqueIdsModel as UniqueIdsModel,
+)
+from weaklink.checker.models.kv import (
+    KvAppendModel as KvAppendModel,
+    KvFetchAppendModel as KvFetchAppendModel,
+    KvModel as KvModel,
+    MultiKvModel as MultiKvModel,
+    MultiRegisterModel as MultiRegisterModel,
+)
+from weaklink.checker.models.lock import (
+    FencedLockModel as FencedLockModel,
+    LeasedLockModel as LeasedLockModel,
+    MutexModel as MutexModel,
+    OwnerMutexModel as OwnerMutexModel,
+    ReentrantMutexModel as ReentrantMutexModel,
+    SemaphoreModel as SemaphoreModel,
+)
+from weaklink.checker.models.register import (
+    CasRegisterModel as CasRegisterModel,
+    RegisterModel as RegisterModel,
+    VersionedRegisterModel as VersionedRegisterModel,
+)
+from weaklink.checker.run.availability import AvailabilityChecker as AvailabilityChecker
+from weaklink.checker.run.convergence import ConvergenceChecker as ConvergenceChecker
+from weaklink.checker.run.faults_applied import FaultsAppliedChecker as FaultsAppliedChecker
+from weaklink.checker.run.stats import StatsChecker as StatsChecker
+from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
+from weaklink.checker.transactions import TransactionChecker as TransactionChecker
+from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
+from weaklink.harness.api import run as run, start as start
+from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration
+from weaklink.harness.base.errors import (
+    FaultError as FaultError,
+    InfrastructureError as InfrastructureError,
+    InvariantViolationError as InvariantViolationError,
+    PlanDeprecationWarning as PlanDeprecationWarning,
+)
+from weaklink.harness.base.options import (
+    Duration as Duration,
+    OptionError as OptionError,
+    Options as Options,
+)
+from weaklink.harness.client.coroutine import (
+    CoroutineClient as CoroutineClient,
+    SendAndWait as SendAndWait,
+    Sleep as Sleep,
+)
+from weaklink.harness.cluster.client import Cluster as Cluster
+from weaklink.harness.contracts.checker import CheckResult as CheckResult, Verdict as Verdict
+from weaklink.harness.contracts.external_system import (
+    ClientLibrary as ClientLibrary,
+    ClientSettings as ClientSettings,
+    ExternalCapabilities as ExternalCapabilities,
+    ExternalClient as ExternalClient,
+    ExternalSystem as ExternalSystem,
+    HostRequirement as HostRequirement,
+    LaunchSpec as LaunchSpec,
+    NodeAddress as NodeAddress,
+    NodeSettings as NodeSettings,
+    SimulationSupport as SimulationSupport,
+    SupportsBackup as SupportsBackup,
+    SupportsMembership as SupportsMembership,
+    SupportsReadiness as SupportsReadiness,
+    SupportsRoles as SupportsRoles,
+    SupportsStateDump as SupportsStateDump,
+    SupportsUrl as SupportsUrl,
+    SupportsVersion as SupportsVersion,
+)
+from weaklink.harness.contracts.fault_tolerance import (
+    ClusterHealth as ClusterHealth,
+    FaultLimit as FaultLimit,
+    LivenessRule as LivenessRule,
+)
+from weaklink.harness.contracts.findings import Finding as Finding
+from weaklink.harness.contracts.nemesis import (
+    BumpClock as BumpClock,
+    ClusterView as ClusterView,
+    DropLinks as DropLinks,
+    FillDisk as FillDisk,
+    KillNode as KillNode,
+    PauseNode as PauseNode,
+    PowerFailure as PowerFailure,
+    Role as Role,
+    ShapeLinks as ShapeLinks,
+    SlowDisk as SlowDisk,
+    StrobeClock as StrobeClock,
+)
+from weaklink.harness.contracts.state_machine import (
+    CancelTimer as CancelTimer,
+    NodeStateMachine as NodeStateMachine,
+    Persist as Persist,
+    ReportState as ReportState,
+    Send as Send,
+    SetTimer as SetTimer,
+    make_node_state as make_node_state,
+)
+from weaklink.harness.contracts.system import (
+    StateMachineSystem as StateMachineSystem,
+    System as System,
+    SystemCapabilities as SystemCapabilities,
+    plugin as plugin,
+)
+from weaklink.harness.contracts.workload import Workload as Workload
+from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
+from weaklink.harness.history.op import (
+    Op as Op,
+    fail as fail,
+    info as info,
+    invoke as invoke,
+    ok as ok,
+)
+from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
+from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
+from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
+from weaklink.harness.search.events import (
+    CampaignProgress as CampaignProgress,
+    CampaignStarted as CampaignStarted,
+    FailureFound as FailureFound,
+    RunFinished as RunFinished,
+    SearchEvent as SearchEvent,
+    SearchFinished as SearchFinished,
+    SearchNotice as SearchNotice,
+    ShrinkStarted as ShrinkStarted,
+)
+from weaklink.harness.search.failures import FailedRuns as FailedRuns
+from weaklink.harness.store.history_loader import load as load
