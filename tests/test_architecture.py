@@ -21,6 +21,7 @@ from tests.support.paths import (
     PACKAGES,
     ROOT,
     TEST_DIRECTORIES,
+    TREES,
     list_source_files,
     list_tracked_files,
 )
@@ -289,9 +290,12 @@ def test_product_imports_are_declared() -> None:
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
     local_modules = {"apps", "bench", "docs", "scripts", "tests"}
     local_modules.add("tiny")  # See docs/examples/tiny.py.
-    applications = {ROOT / "bench/applications", ROOT / "bench/published"}  # Installed apart.
+    installed_apart = {ROOT / "apps/bench/applications", ROOT / "apps/bench/published"}
     paths = (
-        path for path in (ROOT / directory).rglob("*.py") if applications.isdisjoint(path.parents)
+        path
+        for tree in TREES
+        for path in (tree / directory).rglob("*.py")
+        if installed_apart.isdisjoint(path.parents)
     )
     undeclared = find_undeclared_imports(paths, [extra])
     assert {name: paths for name, paths in undeclared.items() if name not in local_modules} == {}
@@ -344,7 +348,7 @@ EXTERNAL_PHRASES = {
 
 
 def test_no_code_matches_on_text_that_weaklink_writes() -> None:
-    paths = [*FILES, *(ROOT / "bench").rglob("*.py")]
+    paths = [*FILES, *(path for tree in TREES for path in tree.glob("bench/**/*.py"))]
     sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
     assert find_matches_on_own_text(sources) <= EXTERNAL_PHRASES
 

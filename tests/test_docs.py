@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.support.paths import list_tracked_files
+from tests.support.paths import TREES, list_tracked_files
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
 from weaklink.harness.runner.building.build import find_plan_errors
@@ -28,7 +28,8 @@ from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags, plan_from_flags
 
 ROOT = Path(__file__).parents[1]
-PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "results/README.md"]
+PAGES = [page for tree in TREES for page in (*tree.glob("*.md"), *tree.glob("docs/**/*.md"))]
+PAGES.append(ROOT / "results/README.md")
 PAGES.remove(ROOT / "CHANGELOG.md")  # It names deprecated commands.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -123,6 +124,8 @@ def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a temporary directory that resembles a reader's checkout."""
     shutil.copytree(ROOT / "plans", tmp_path / "plans")
     (tmp_path / "docs").symlink_to(ROOT / "docs")
+    for tree in TREES[1:]:
+        (tmp_path / tree.name).symlink_to(tree)
     (tmp_path / ".venv").symlink_to(sys.prefix)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", f".venv/bin:{os.environ['PATH']}")

@@ -87,7 +87,7 @@ jobs:
           - {example: compose-shop, bug: BUG=lost}
           - {example: compose-etcd, bug: READ_MODE=serializable}
     defaults:
-      run: {working-directory: "docs/examples/${{ matrix.example }}"}
+      run: {working-directory: "apps/docs/examples/${{ matrix.example }}"}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
@@ -104,4 +104,4 @@ jobs:
           test "$status" = 1
       - if: failure()
         uses: actions/upload-artifact@v4
-        with: {name: "results-${{ matrix.example }}", path: "docs/examples/${{ matrix.example }}/results/"}
+        with: {name: "results-${{ matrix.example }}", path: "apps/docs/examples/${{ matrix.example }}/results/"}

@@ -1,4 +1,4 @@
-"""The system `compose`: the services of a Compose file (docs/reference/compose.md).
+"""The system `compose`: the services of a Compose file (apps/docs/reference/compose.md).
 
 - `options`: the keys of a plan;
 - `loader`: has Compose resolve the files;

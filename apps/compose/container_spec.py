@@ -1,4 +1,4 @@
-"""The description of a system whose nodes are containers. See docs/reference/compose.md.
+"""The description of a system whose nodes are containers. See apps/docs/reference/compose.md.
 
 The system `compose` derives it from a Compose file, and the live driver creates it on a container
 engine. It names nothing that exists on the engine, except for images.

@@ -1,4 +1,4 @@
-"""The options of the system `compose`. docs/reference/compose.md describes them."""
+"""The options of the system `compose`. apps/docs/reference/compose.md describes them."""
 
 from __future__ import annotations
 

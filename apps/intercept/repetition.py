@@ -2,7 +2,7 @@
 
 The sender does not know of the copy, so it could misread a reply: it would take the 409 that one
 of the two gets for proof that nothing happened. It therefore gets the original's reply only if the
-copy was rejected or got the same reply. See "Repeated requests" in docs/reference/sweep.md.
+copy was rejected or got the same reply. See "Repeated requests" in apps/docs/reference/sweep.md.
 """
 
 from __future__ import annotations

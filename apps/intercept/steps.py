@@ -1,7 +1,7 @@
 """The steps of an application, and the faults that can be injected at one of them.
 
 A step is a request from one service to another, or a sync or rename of a file. See
-docs/reference/sweep.md for the definitions.
+apps/docs/reference/sweep.md for the definitions.
 """
 
 from __future__ import annotations

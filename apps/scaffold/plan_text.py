@@ -42,7 +42,7 @@ workload:
     create: {{post: /{BLANK}, json: {{name: "item{{unique}}"}}, capture: {{id: id}}}}
 
 properties:
-  # {BLANK}: a request that reads what `create` wrote. See docs/reference/properties.md.
+  # {BLANK}: a request that reads what `create` wrote. See apps/docs/reference/properties.md.
   - name: every created item can be read
     eventually: {{get: "/{BLANK}/{{create.id}}", value_path: name, expect: "{{create.name}}"}}
 """
@@ -185,11 +185,11 @@ def _format_properties(
     properties: Sequence[PropertyDraft], credentials: PlanCredentials
 ) -> Iterator[str]:
     if any(draft.is_enabled for draft in properties):
-        yield "properties:  # see docs/reference/properties.md"
+        yield "properties:  # see apps/docs/reference/properties.md"
     else:
         yield f"# {BLANK}: add a property. Without one, the plan cannot detect a lost write."
         yield "# The document has no resource that can be created with example values and read."
-        yield "# properties:  # see docs/reference/properties.md"
+        yield "# properties:  # see apps/docs/reference/properties.md"
     for draft in sorted(properties, key=lambda draft: not draft.is_enabled):
         query = credentials.authenticate(draft.query)
         if draft.is_enabled:

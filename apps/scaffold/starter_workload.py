@@ -79,7 +79,7 @@ def _format_operations(entry: ServiceSummary) -> Iterator[str]:
 
 def _format_properties(entry: ServiceSummary, services: Sequence[ServiceSummary]) -> Iterator[str]:
     yield f"# {BLANK}: add a property. Without one, the plan detects only crashes and outages."
-    yield "# properties:  # see docs/reference/properties.md"
+    yield "# properties:  # see apps/docs/reference/properties.md"
     if entry.server not in _QUERIES:
         query = f'get: "/orders/{{order.id}}", service: {entry.name}, value_path: id'
         yield "#   - name: every accepted order can be read"

@@ -1,4 +1,4 @@
-"""Find what a sweep should have tried, but did not. docs/reference/sweep.md defines the gaps."""
+"""Find what a sweep should have tried, but did not. See apps/docs/reference/sweep.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Derive the cases that inject a fault into a single request. See docs/reference/sweep.md."""
+"""Derive the cases that inject a fault into a single request. See apps/docs/reference/sweep.md."""
 
 from __future__ import annotations
 

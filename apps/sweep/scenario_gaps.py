@@ -1,4 +1,4 @@
-"""Find the requests of a scenario that a sweep cannot check. See docs/reference/sweep.md."""
+"""Find the requests of a scenario that a sweep cannot check. See apps/docs/reference/sweep.md."""
 
 from __future__ import annotations
 

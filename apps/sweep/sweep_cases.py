@@ -3,7 +3,7 @@
 The steps come from a run without faults. A simulated run with the same seed is identical up to the
 fault, so its step is certain to be reached. Filibuster (Meiklejohn et al., SoCC 2021) enumerates
 failures of remote calls in this way, and ALICE (Pillai et al., OSDI 2014) crashes around file
-operations. See docs/reference/sweep.md for the rules.
+operations. See apps/docs/reference/sweep.md for the rules.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Reproduce known anomalies in real systems, and record how reliably they appear.
 
-This runs the plans in plans/databases/, plans/programs/ and plans/services/, and appends one line
-per run to known_anomalies.tsv. The tables in docs/findings/ are generated from all recorded runs.
+This runs the bundled plans for real systems, and appends one line per run to known_anomalies.tsv.
+The tables in docs/findings/ are generated from all recorded runs.
 
     python -m bench.findings.known_anomalies [--minutes 30] [--jobs 2] [PLAN...]
 
@@ -35,15 +35,16 @@ from msgspec.structs import astuple
 
 from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import (
+    find_bundled_plan,
+    list_bundled_roots,
+    list_plans_in,
+)
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
-# Directories of plans, each with its page in docs/findings/.
-PAGE_BY_PLAN_DIR = {
-    "databases": "databases.md",
-    "programs": "third-party-programs.md",
-    "services": "applications.md",
-}
+PLAN_DIRECTORIES = ("databases", "programs", "services")
+TABLE_ROW = re.compile(r"^\| `(.+?)` \| .*? \| (.+?) \|", re.MULTILINE)
 TABLE_HEADER = (
     "| plan | lines | expected | runs as expected | median | worst |\n|---|---|---|---|---|---|\n"
 )
@@ -78,8 +79,9 @@ def main() -> int:
     args = parser.parse_args()
     plans = args.plans or [
         plan
-        for plan_dir in PAGE_BY_PLAN_DIR
-        for plan in sorted((ROOT / "plans" / plan_dir).glob("*.yaml"))
+        for root in list_bundled_roots()
+        for name in PLAN_DIRECTORIES
+        for plan in list_plans_in(root / name)
     ]
     resources_before = _list_host_resources()
     past_runs = load_runs()
@@ -92,8 +94,8 @@ def main() -> int:
             flush=True,
         )
         new_runs.append(run)
-    for plan_dir in PAGE_BY_PLAN_DIR:
-        write_table(plan_dir, [*past_runs, *new_runs])
+    for page, table in find_tables().items():
+        write_table(page, table, [*past_runs, *new_runs])
     leaked = sorted(_list_host_resources() - resources_before)
     print(f"{len(new_runs)} runs; leaked resources: {', '.join(leaked) or 'none'}")
     return int(
@@ -245,25 +247,28 @@ def _find_processes(token: str) -> list[str]:
     return processes
 
 
-def write_table(plan_dir: str, past_runs: Sequence[ReproductionRun]) -> None:
-    """Update the table in the page for `plan_dir`, preserving its "expected" column."""
-    path = ROOT / "docs" / "findings" / PAGE_BY_PLAN_DIR[plan_dir]
-    page = path.read_text()
-    start = page.index("| plan | lines |")
-    end = page.index("\n\n", start) + 1
-    rows = re.findall(r"^\| `.+?/(.+?)` \| .*? \| (.+?) \|", page[start:end], re.MULTILINE)
+def find_tables() -> dict[Path, str]:
+    """Return the text of each table of results, by the page that contains it."""
+    tables = {}
+    for root in list_bundled_roots():
+        for page in sorted(root.parent.glob("docs/findings/*.md")):
+            if table := re.search(rf"{re.escape(TABLE_HEADER)}(\|.*\n)+", page.read_text()):
+                tables[page] = table[0]
+    return tables
+
+
+def write_table(page: Path, table: str, past_runs: Sequence[ReproductionRun]) -> None:
+    """Update a table in a page, preserving its "expected" column."""
     complete_runs = [run for run in past_runs if run.outcome != KILLED]
     lines = (
-        _format_row(
-            f"{plan_dir}/{plan}", expected, [run for run in complete_runs if run.plan == plan]
-        )
-        for plan, expected in rows
+        _format_row(plan, expected, [run for run in complete_runs if run.plan == Path(plan).name])
+        for plan, expected in TABLE_ROW.findall(table)
     )
-    path.write_text(page[:start] + TABLE_HEADER + "".join(lines) + page[end:])
+    page.write_text(page.read_text().replace(table, TABLE_HEADER + "".join(lines)))
 
 
 def _format_row(plan: str, expected: str, runs: Sequence[ReproductionRun]) -> str:
-    line_count = len((ROOT / "plans" / f"{plan}.yaml").read_text().splitlines())
+    line_count = len(find_bundled_plan(plan).read_text().splitlines())
     as_expected = sum(run.outcome == EXPECTED for run in runs)
     durations = [run.duration_s for run in runs] or [0.0]
     times = f"{median(durations):.0f} s | {max(durations):.0f} s"

@@ -16,9 +16,11 @@ release = installed_version("weaklink")
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "docs.site.extension"]
 
 root_doc = "docs/README"
-include_patterns = ["*.md", "docs/**.md"]
+include_patterns = ["*.md", "docs/**.md", "apps/*.md", "apps/docs/**.md"]
 # Without this, Sphinx would walk .venv and results.
-exclude_patterns = [path.name for path in ROOT.iterdir() if path.is_dir() and path.name != "docs"]
+exclude_patterns = [
+    path.name for path in ROOT.iterdir() if path.is_dir() and path.name not in ("docs", "apps")
+]
 
 myst_heading_anchors = 6  # The same anchors as on GitHub.
 smartquotes = False  # It would turn the hyphens of a --flag into a dash.

@@ -28,12 +28,20 @@ T = TypeVar("T")
 
 
 @cache
+def list_optional_packages() -> tuple[str, ...]:
+    """Return the name of each optional package that is present, which is also its directory."""
+    return tuple(
+        package
+        for package in sorted(os.listdir(_PACKAGE_DIR))
+        if (_PACKAGE_DIR / package / "registrations.py").is_file()
+    )
+
+
+@cache
 def load_registrations() -> tuple[ModuleType, ...]:
     """Import and return the `registrations` module of each optional package that is present."""
     return tuple(
-        import_module(f"weaklink.{package}.registrations")
-        for package in sorted(os.listdir(_PACKAGE_DIR))
-        if (_PACKAGE_DIR / package / "registrations.py").is_file()
+        import_module(f"weaklink.{package}.registrations") for package in list_optional_packages()
     )
 
 

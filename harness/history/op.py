@@ -188,7 +188,7 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - "session": "opened", "moved", "closed" or "expired".
     - "role": a node's role and epoch, such as `["leader", 3]`.
     - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
-    - `PROPERTY_F`: an evaluation of a property, in the format of docs/reference/properties.md.
+    - `PROPERTY_F`: an evaluation of a property, in the format of apps/docs/reference/properties.md.
     - `DECLARATIONS_F`: see apps/services/properties/python_declarations.py.
     - `STUB_CALL_F`: a request to a stub service; see apps/services/stubs/calls.py.
     - `EVENT_LIMIT_F`: the number of events that the simulator has handled. Generators see it.

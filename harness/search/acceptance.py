@@ -1,4 +1,4 @@
-"""Decide which findings of a sweep are accepted. docs/reference/effects.md has the rules."""
+"""Decide which findings of a sweep are accepted. apps/docs/reference/effects.md has the rules."""
 
 from __future__ import annotations
 

@@ -12,8 +12,8 @@ from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.runner.plans.plan_loader import (
-    BUNDLED_PLANS_DIR,
     USER_PLANS_DIR,
+    list_bundled_roots,
     relative_to_cwd,
 )
 from weaklink.harness.search.acceptance import AcceptedFindings
@@ -28,8 +28,9 @@ def get_accepted_path(plan_file: Path) -> Path:
     A bundled plan's file is under ./plans, because the installation may be read-only, and is not
     part of the user's repository.
     """
-    if plan_file.resolve().is_relative_to(BUNDLED_PLANS_DIR):
-        plan_file = USER_PLANS_DIR / plan_file.resolve().relative_to(BUNDLED_PLANS_DIR)
+    for root in list_bundled_roots():
+        if plan_file.resolve().is_relative_to(root):
+            plan_file = USER_PLANS_DIR / plan_file.resolve().relative_to(root)
     return plan_file.with_name(plan_file.stem + ACCEPTED_SUFFIX)
 
 

@@ -15,7 +15,7 @@ MAX_EXCERPT_CHARS = 200
 
 
 class ReplayStatus(StrEnum):
-    """Whether a replay reproduced a failure. docs/reference/simulation.md defines the values."""
+    """Whether a replay reproduced a failure. See apps/docs/reference/simulation.md."""
 
     IDENTICAL = "identical"
     SAME_FAILURE = "same-failure"

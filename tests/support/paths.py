@@ -14,6 +14,8 @@ DATA = ROOT / "tests" / "data"
 CORE_PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 PACKAGES = (*CORE_PACKAGES, *(path.parent.name for path in ROOT.glob("*/registrations.py")))
 TEST_DIRECTORIES = ("tests/", *(f"{name}/tests/" for name in PACKAGES if name not in CORE_PACKAGES))
+# The directories that have their own docs/, plans/ and bench/.
+TREES = (ROOT, *(path.parent for path in ROOT.glob("*/registrations.py")))
 
 
 def list_source_files() -> list[Path]:
@@ -36,7 +38,8 @@ def bundled_system_plans(pattern: str = "*.yaml") -> list[Path]:
 
 def repository_plans() -> list[Path]:
     """Return every plan file of the project, without the saved runs in tests/data."""
-    paths = [path for top in ("plans", "bench", "docs") for path in (ROOT / top).rglob("*.yaml")]
+    directories = [tree / name for tree in TREES for name in ("plans", "bench", "docs")]
+    paths = [path for directory in directories for path in directory.rglob("*.yaml")]
     return sorted(path for path in paths if re.search(r"^workload:", path.read_text(), re.M))
 
 

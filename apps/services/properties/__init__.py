@@ -1,4 +1,4 @@
-"""User-defined properties, as docs/reference/properties.md defines them.
+"""User-defined properties, as apps/docs/reference/properties.md defines them.
 
 Everything here is pure. The poller and the checker share it, so both reach the same verdict.
 

@@ -20,7 +20,7 @@ from weaklink.harness.client.op_templates import (
 
 PYTHON_HINT = (
     "for sums, deleted records and anything else that YAML cannot state, write the check in "
-    "Python: see docs/how-to/python-properties.md"
+    "Python: see apps/docs/how-to/python-properties.md"
 )
 _BRACED = re.compile(r"(?<![{$])\{([\w\s.()\[\]+*/%|=-]+)\}")
 # A function call or a number, as in `sum(` or `2 * `.

@@ -1,4 +1,4 @@
-"""The options of a stub service. docs/reference/stubs.md describes them."""
+"""The options of a stub service. apps/docs/reference/stubs.md describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""A stub service, which stands in for an HTTP API or a mail server. See docs/reference/stubs.md.
+"""A stub service, which stands in for an HTTP API or a mail server.
+
+See apps/docs/reference/stubs.md.
 
 This module decides how the stub responds, without I/O. The driver serves the requests
 (apps/services/stubs/server.py).

@@ -1,4 +1,4 @@
-"""Classify what a request did under a fault. docs/reference/effects.md has the tables."""
+"""Classify what a request did under a fault. apps/docs/reference/effects.md has the tables."""
 
 from __future__ import annotations
 

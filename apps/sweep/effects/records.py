@@ -1,6 +1,6 @@
 """What a request does to databases and stubs, and how that can differ after a fault.
 
-docs/reference/effects.md defines the terms and the rules.
+apps/docs/reference/effects.md defines the terms and the rules.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Effects are reduced to counted features, and a feature is compared only if its count is the same in
 every execution without a fault. Sieve masks the state of a cluster in this way (Sun et al., OSDI
-2022, section 3.6). docs/reference/effects.md describes the result for users.
+2022, section 3.6). apps/docs/reference/effects.md describes the result for users.
 
 For each table and kind of change, the features count:
 

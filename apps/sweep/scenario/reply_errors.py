@@ -1,7 +1,7 @@
 """Decide whether a response reports an error although its status is below 400.
 
 Only the plan and the standards of GraphQL and JSON-RPC decide that. A member that is merely named
-`error` does not. docs/reference/scenarios.md has the rules.
+`error` does not. apps/docs/reference/scenarios.md has the rules.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How long a sweep waits for effects. docs/reference/sweep.md lists the periods."""
+"""How long a sweep waits for effects. apps/docs/reference/sweep.md lists the periods."""
 
 from __future__ import annotations
 

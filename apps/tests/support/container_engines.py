@@ -169,9 +169,11 @@ class EngineSession:
         self._give_to_user(self.directory)
 
     def copy_example(self, name: str) -> Path:
-        """Copy docs/examples to `directory`, and return the plan in its subdirectory `name`."""
+        """Copy the examples to `directory`, and return the plan in its subdirectory `name`."""
         ignore = shutil.ignore_patterns("__pycache__", "results", "queue-data")
-        shutil.copytree(ROOT / "docs/examples", self.directory, ignore=ignore, dirs_exist_ok=True)
+        shutil.copytree(
+            ROOT / "apps/docs/examples", self.directory, ignore=ignore, dirs_exist_ok=True
+        )
         self._give_to_user(self.directory)
         return self.directory / name / "plan.yaml"
 

@@ -101,7 +101,7 @@ def _check_containers(plan: Plan) -> Iterator[OptionError]:
     if plan.driver.deterministic:
         message = (
             "containers cannot be simulated: use `driver: live`, or write a plan for the simulator "
-            "(see docs/how-to/compose.md#simulate-the-project)"
+            "(see apps/docs/how-to/compose.md#simulate-the-project)"
         )
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     elif plan.hosts != "local":

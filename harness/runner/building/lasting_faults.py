@@ -1,6 +1,6 @@
 """Recognize the faults after which a correct program may wait for a long backoff or timeout.
 
-The rules are defined under "Lasting faults" in docs/reference/sweep.md.
+The rules are defined under "Lasting faults" in apps/docs/reference/sweep.md.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec import Struct
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
+from weaklink.harness.base.extensions import list_optional_packages
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.base.suggestions import find_suggestion
@@ -254,13 +255,18 @@ def list_named_plans() -> list[Path]:
 
 def plan_search_roots() -> list[Path]:
     """Return the directories to search for plans: ./plans if it exists, then the bundled ones."""
+    bundled = list_bundled_roots()
     if not USER_PLANS_DIR.is_dir():
-        return [BUNDLED_PLANS_DIR]
-    return (
-        [USER_PLANS_DIR]
-        if USER_PLANS_DIR.resolve() == BUNDLED_PLANS_DIR
-        else [USER_PLANS_DIR, BUNDLED_PLANS_DIR]
-    )
+        return bundled
+    if USER_PLANS_DIR.resolve() == BUNDLED_PLANS_DIR:
+        return [USER_PLANS_DIR, *map(relative_to_cwd, bundled[1:])]
+    return [USER_PLANS_DIR, *bundled]
+
+
+def list_bundled_roots() -> list[Path]:
+    """Return the harness's directory of plans, followed by those of the optional packages."""
+    optional = [BUNDLED_PLANS_DIR.parent / name / "plans" for name in list_optional_packages()]
+    return [BUNDLED_PLANS_DIR, *filter(Path.is_dir, optional)]
 
 
 def find_bundled_plan(name: str) -> Path:
@@ -269,9 +275,10 @@ def find_bundled_plan(name: str) -> Path:
     Raises:
         UserError: If no bundled plan has this name.
     """
-    for path in list_plans_recursively(BUNDLED_PLANS_DIR):
-        if _has_name(path, BUNDLED_PLANS_DIR, name):
-            return path
+    for root in list_bundled_roots():
+        for path in list_plans_recursively(root):
+            if _has_name(path, root, name):
+                return path
     raise UserError(f"no bundled plan is named {name!r}")
 
 

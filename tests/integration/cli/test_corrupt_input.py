@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.corrupt_input import corrupt_bytes
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, TREES
 from tests.support.seeds import Seeds
 from weaklink import MODELS
 from weaklink.harness.base.durations import SECOND
@@ -23,7 +23,7 @@ from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 
-PLANS = sorted((ROOT / "plans").rglob("*.yaml"))
+PLANS = sorted(path for tree in TREES for path in tree.glob("plans/**/*.yaml"))
 HISTORIES = sorted(
     p for p in (ROOT / "tests/data/histories").iterdir() if p.suffix in (".edn", ".jsonl")
 )

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 import weaklink
 from tests.support.builders.programs import make_program
 from tests.support.live.retry_inconclusive import run_until_conclusive
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, TREES
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.external_system import NodeAddress
@@ -131,6 +131,9 @@ REQUIRED_PROGRAMS = {  # Keyed by the first word of the plan's name.
 }
 
 
+PROGRAM_PLANS = {
+    path.stem: path for tree in TREES for path in sorted(tree.glob("plans/programs/*.yaml"))
+}
 CI_PLANS = (
     "beanstalkd-unsynced",
     "etcd",
@@ -145,22 +148,19 @@ CI_PLANS = (
     "name",
     [
         pytest.param(path.stem, marks=[pytest.mark.slow] if path.stem in CI_PLANS else [])
-        for path in sorted(ROOT.glob("plans/programs/*.yaml"))
+        for path in PROGRAM_PLANS.values()
     ],
 )
 def test_third_party_program_has_expected_verdict(name: str, tmp_path: Path) -> None:
     first, *_ = name.split("-")
     required = REQUIRED_PROGRAMS.get(first, first)
     if shutil.which(required) is None and not Path(required).is_dir():
-        related_plans = sorted(ROOT.glob(f"plans/programs/{first}*.yaml"))
+        related_plans = [path for stem, path in PROGRAM_PLANS.items() if stem.startswith(first)]
         install_hint = re.search(
             r"From (Debian|PyPI|npm|conda-forge): .+", " ".join(map(Path.read_text, related_plans))
         )
         pytest.skip(f"{required} is not installed. {install_hint[0] if install_hint else ''}")
-    assert (
-        run_until_conclusive(load_plan(ROOT / f"plans/programs/{name}.yaml"), tmp_path).exit_code
-        == 0
-    )
+    assert run_until_conclusive(load_plan(PROGRAM_PLANS[name]), tmp_path).exit_code == 0
 
 
 def test_wrong_port_and_missing_script_are_diagnosed(

@@ -169,7 +169,7 @@ def test_shop_bugs_violate_exactly_the_expected_properties(
 ) -> None:
     monkeypatch.chdir(ROOT)
     monkeypatch.setenv("BUG", ",".join(bugs))
-    result = run_until_conclusive(load_plan(ROOT / "docs/examples/shop.yaml"), tmp_path)
+    result = run_until_conclusive(load_plan(ROOT / "apps/docs/examples/shop.yaml"), tmp_path)
     properties = set().union(*VIOLATIONS_BY_BUG.values())
     assert len(properties) == 10 and properties <= result.results.keys()
     violated = {name for name in properties if result.results[name].verdict == "invalid"}

@@ -1,4 +1,4 @@
-"""Tests of the third-party job queues and applications in plans/services."""
+"""Tests of the third-party job queues and applications in apps/plans/services."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import list_plans_in
 
-PLANS = list_plans_in(ROOT / "plans/services")
+PLANS = list_plans_in(ROOT / "apps/plans/services")
 
 
 @pytest.mark.live
@@ -26,7 +26,9 @@ def test_third_party_app_has_expected_verdict(name: str, tmp_path: Path) -> None
         install_hint = re.search(r"From (PyPI|npm): `.+?`", " ".join(" ".join(texts).split()))
         pytest.skip(f"{program} is not installed. {install_hint[0] if install_hint else ''}")
     assert (
-        run_until_conclusive(load_plan(ROOT / f"plans/services/{name}.yaml"), tmp_path).exit_code
+        run_until_conclusive(
+            load_plan(ROOT / f"apps/plans/services/{name}.yaml"), tmp_path
+        ).exit_code
         == 0
     )
 

@@ -1,4 +1,6 @@
-"""Workloads and properties that the user writes in Python; see docs/reference/python-workloads.md.
+"""Workloads and properties that the user writes in Python.
+
+See apps/docs/reference/python-workloads.md.
 
 - `api` has the `User` class and the decorators.
 - `loader` imports the user's module, and `assertions` instruments its `assert` statements.

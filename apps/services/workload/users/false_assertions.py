@@ -1,6 +1,6 @@
 """Decide whether a request that was not served can explain a false assertion in Python code.
 
-The rules are under "Assertions during faults" in docs/reference/python-workloads.md.
+The rules are under "Assertions during faults" in apps/docs/reference/python-workloads.md.
 """
 
 from __future__ import annotations

@@ -162,14 +162,14 @@ def test_commented_examples_are_valid_for_a_single_service(image: str) -> None:
 
 
 def test_etcd_cluster_gets_the_register_workload() -> None:
-    plan = generate_plan(str(ROOT / "docs/examples/compose-etcd/compose.yaml"))
+    plan = generate_plan(str(ROOT / "apps/docs/examples/compose-etcd/compose.yaml"))
     assert plan["workload"] == {"name": "register", "service": "etcd"}
 
 
 def test_removed_native_option_points_to_the_documentation() -> None:
     process = run_cli("init", "compose.yaml", "--native", "-o", str(PLAN))
     assert process.returncode and not PLAN.exists()
-    assert "docs/how-to/compose.md#simulate-the-project" in process.stderr
+    assert "apps/docs/how-to/compose.md#simulate-the-project" in process.stderr
 
 
 @pytest.mark.real
@@ -177,8 +177,12 @@ def test_removed_native_option_points_to_the_documentation() -> None:
 def test_documented_translation_of_the_shop_passes_and_finds_the_seeded_bug(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.chdir(shutil.copytree(ROOT / "docs/examples", tmp_path / "all") / "compose-shop")
-    section = (ROOT / "docs/how-to/compose.md").read_text().partition("## Simulate the project")[2]
+    monkeypatch.chdir(
+        shutil.copytree(ROOT / "apps/docs/examples", tmp_path / "all") / "compose-shop"
+    )
+    section = (
+        (ROOT / "apps/docs/how-to/compose.md").read_text().partition("## Simulate the project")[2]
+    )
     system = section.split("```")[1].removeprefix("yaml")
     workload = Path("plan.yaml").read_text().partition("\nworkload:")[2]
     PLAN.write_text(f"{system}workload:{workload}")

@@ -47,7 +47,7 @@ def test_how_to_guide_reaches_its_verdicts(engine: EngineSession) -> None:
     plan.unlink()
     assert engine.run("weaklink", "init", "compose.yaml", cwd=plan.parent).returncode == EXIT_OK
     assert engine.run_plan(plan).exit_code == EXIT_OK
-    guide = (ROOT / "docs/how-to/compose.md").read_text()
+    guide = (ROOT / "apps/docs/how-to/compose.md").read_text()
     plan.write_text(guide.partition("```yaml\n")[2].partition("```")[0])
     smoke_test = engine.run("weaklink", "run", "plan.yaml", "--smoke", cwd=plan.parent)
     assert smoke_test.returncode == EXIT_OK

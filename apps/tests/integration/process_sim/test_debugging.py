@@ -226,7 +226,7 @@ def test_debug_request_that_cannot_be_served_is_rejected(
 def test_how_to_guide_finds_replays_and_fixes_a_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = ROOT / "docs/tutorials/simulate-python-service.md"
+    page = ROOT / "apps/docs/tutorials/simulate-python-service.md"
     install, run, debug, fuzz = (command.line for command in COMMANDS if command.page == page)
     save_examples(page, tmp_path)
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
@@ -254,7 +254,7 @@ def test_how_to_guide_finds_replays_and_fixes_a_failure(
 def test_django_tutorial_finds_replays_and_fixes_a_double_charge(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = ROOT / "docs/tutorials/django-celery-shop.md"
+    page = ROOT / "apps/docs/tutorials/django-celery-shop.md"
     create, install, smoke, run, debug = (
         command.line for command in COMMANDS if command.page == page
     )

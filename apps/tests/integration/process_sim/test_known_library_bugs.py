@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.findings import fixed_upstream
+from apps.bench.findings import fixed_upstream
 
 
 @pytest.mark.real

@@ -283,8 +283,8 @@ SHOP_FAULTS = [
 def test_shop_on_postgresql_and_valkey_gives_expected_verdicts(
     bug: str, violated: list[str], tmp_path: Path
 ) -> None:
-    shutil.copytree(ROOT / "docs/examples", tmp_path / "docs/examples")
-    shop = yaml.safe_load((ROOT / "docs/examples/shop.yaml").read_text())
+    shutil.copytree(ROOT / "apps/docs/examples", tmp_path / "apps/docs/examples")
+    shop = yaml.safe_load((ROOT / "apps/docs/examples/shop.yaml").read_text())
     (tmp_path / "shop.yaml").write_text(yaml.safe_dump({**shop, "nemesis": SHOP_FAULTS}))
     bin_dir = Path(sys.executable).parent
     environment = {

@@ -1,4 +1,4 @@
-"""The table "Errors in successful responses" of docs/reference/scenarios.md."""
+"""The table "Errors in successful responses" of apps/docs/reference/scenarios.md."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from bench.published.measurement import (
+from apps.bench.published.measurement import (
     CgroupUnavailableError,
     CommandMeasurement,
     enter_new_cgroup,

@@ -1,4 +1,4 @@
-"""Follow docs/tutorials/sweep-your-application.md, with only a few of its cases."""
+"""Follow apps/docs/tutorials/sweep-your-application.md, with only a few of its cases."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
-EXAMPLE = ROOT / "docs/examples/checkout"
-TUTORIAL = (ROOT / "docs/tutorials/sweep-your-application.md").read_text()
+EXAMPLE = ROOT / "apps/docs/examples/checkout"
+TUTORIAL = (ROOT / "apps/docs/tutorials/sweep-your-application.md").read_text()
 FEW_CASES = (
     "--step charges --step analytics --effect lose-reply --effect read-only "
     "--set settle=2s --set recovery_time=15s --jobs 2"

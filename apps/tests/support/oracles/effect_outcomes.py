@@ -1,4 +1,4 @@
-"""Predict the outcomes of docs/reference/effects.md from the writes that were really executed.
+"""Predict the outcomes of apps/docs/reference/effects.md from the writes that were really executed.
 
 The model never sees a row, a snapshot or a reference, and shares no code with the checker.
 """

@@ -98,7 +98,7 @@ def test_violation_with_a_counterexample_provides_the_headline() -> None:
 
 
 def test_only_the_plans_properties_are_marked_as_properties() -> None:
-    plan = read_plan(ROOT / "docs/examples/shop.yaml")
+    plan = read_plan(ROOT / "apps/docs/examples/shop.yaml")
     names = ["no order is charged twice", "my own checker"]
     checked = compare_all_with_expected(dict.fromkeys(names, CheckResult(Verdict.VALID)), plan)
     assert [checked[name].is_property for name in names] == [True, False]

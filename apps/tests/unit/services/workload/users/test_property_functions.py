@@ -1,4 +1,4 @@
-"""Evaluations of Python properties, as docs/reference/python-workloads.md defines them."""
+"""Evaluations of Python properties, as apps/docs/reference/python-workloads.md defines them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The outcomes of Python operations, as docs/reference/python-workloads.md defines them.
+"""The outcomes of Python operations, as apps/docs/reference/python-workloads.md defines them.
 
 A script of responses stands in for the network, below the user's HTTP client.
 """
