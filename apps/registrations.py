@@ -49,5 +49,7 @@ BACKENDS = {
 
 # Connections
 
+CLUSTER_SELECTORS = {"application": "weaklink.apps.cluster.selection:ApplicationClusterSelector"}
+
 
 # Results, reports and searches

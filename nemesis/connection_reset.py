@@ -9,17 +9,16 @@ from typing import Any
 
 from msgspec import UNSET, UnsetType
 
-from weaklink.apps.intercept.steps import StepEffect
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
-    HTTP_REQUESTS,
+    CONNECTIONS,
     Action,
     ClusterView,
     DirectedLink,
-    DisruptRequests,
     HealLinks,
+    ResetConnections,
 )
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
@@ -27,17 +26,12 @@ from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
 from weaklink.nemesis.options import FaultDefinition, NodeTargets
 
 
-def build_reset_action(tag: str, links: Sequence[DirectedLink]) -> DisruptRequests:
-    """Return the action that resets the connections that each link's source has opened."""
-    return DisruptRequests(tag, tuple(links), StepEffect.RESET, is_immediate=True)
-
-
 class ResetNemesis(LinkNemesis):
     """Resets the connections of given links, or else those from and to the targets."""
 
     kind = "reset"
-    required_actions: frozenset[type] = frozenset({DisruptRequests, HealLinks})
-    disturbs = frozenset({HTTP_REQUESTS})
+    required_actions: frozenset[type] = frozenset({ResetConnections, HealLinks})
+    disturbs = frozenset({CONNECTIONS})
     default_duration = SECOND
 
     def __init__(self, links: Sequence[DirectedLink], *, clients: bool) -> None:
@@ -60,7 +54,7 @@ class ResetNemesis(LinkNemesis):
                 for source, destination in permutations(endpoints, 2)
                 if source in self._targets or destination in self._targets
             ]
-        return [build_reset_action(tag, links)] if links else []
+        return [ResetConnections(tag, tuple(links))] if links else []
 
 
 class ResetOptions(LinkFaultOptions):

@@ -21,8 +21,8 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     AwaitCommand,
     ClusterView,
+    ConnectionFault,
     DirectedLink,
-    DisruptRequests,
     DropLinks,
     HealLinks,
     Nemesis,
@@ -46,9 +46,7 @@ from weaklink.nemesis.membership import BEGIN_MOVE
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 # The faults that use only these actions neither touch a node nor ask the cluster for a change.
-_NODELESS_ACTIONS = frozenset(
-    {DropLinks, ShapeLinks, DisruptRequests, HealLinks, StartCommand, AwaitCommand}
-)
+_NodelessAction = DropLinks | ShapeLinks | ConnectionFault | HealLinks | StartCommand | AwaitCommand
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -343,7 +341,8 @@ class CompositeNemesis:
         for op, other in ((first, second), (second, first)):
             if op.f == "restore":  # It needs all nodes to stay down until they have the backup.
                 actions = self._nemeses[other.value["package"]].required_actions
-                return not actions or not actions <= _NODELESS_ACTIONS  # Custom faults list none.
+                is_nodeless = all(issubclass(action, _NodelessAction) for action in actions)
+                return not actions or not is_nodeless  # Custom faults list none.
         subject = self._find_admin_subject(first)
         return subject is not None and subject == self._find_admin_subject(second)
 

@@ -49,6 +49,7 @@ IO_BOUNDARY = (
     "weaklink.harness.client.service_connection",
     "weaklink.harness.client.sql_session",
     "weaklink.harness.client.text_protocol",
+    "weaklink.apps.cluster",
     "weaklink.apps.intercept.bypass_monitor",
     "weaklink.apps.intercept.certificates",
     "weaklink.apps.intercept.relay_interception",

@@ -22,7 +22,7 @@ from weaklink.apps.sweep.scenario.stores.discovery import create_server_reader
 from weaklink.apps.sweep.scenario.stores.tables import StoreAccessError, StoreReader
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import HTTP_REQUESTS
+from weaklink.harness.contracts.nemesis import CONNECTIONS
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.history.node_state import NodeId
@@ -57,7 +57,7 @@ def _observe_in_worker(entry: str, plan: Plan) -> dict[str, ObservedService]:
     config = DriverConfig(
         spec=spec,
         system=components.create_system(spec),
-        nemesis=components.build_noop_nemesis(frozenset({HTTP_REQUESTS}), frozenset()),
+        nemesis=components.build_noop_nemesis(frozenset({CONNECTIONS}), frozenset()),
         seed=plan.seed,
         concurrency=0,
     )

@@ -9,17 +9,11 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    HTTP_REQUESTS,
-    Action,
-    ClusterView,
-    DisruptRequests,
-    HealLinks,
-)
+from weaklink.harness.contracts.nemesis import CLIENTS, CONNECTIONS, Action, ClusterView, HealLinks
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
@@ -44,7 +38,7 @@ class HttpNemesis(LinkNemesis):
 
     kind = "http"
     required_actions: frozenset[type] = frozenset({DisruptRequests, HealLinks})
-    disturbs = frozenset({HTTP_REQUESTS})
+    disturbs = frozenset({CONNECTIONS})
 
     def __init__(self, action: DisruptRequests, *, clients: bool) -> None:
         super().__init__()

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import struct
-from collections.abc import Callable, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from weaklink.apps.intercept.request_faults import InterceptionReport
@@ -15,6 +16,18 @@ from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import DirectedLink
+from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.network.tcp_relay import (
+    CHUNK_BYTES,
+    FilteredStreams,
+    InjectedResetError,
+    RelayedConnection,
+    RelayGroup,
+    Streams,
+    reset_connection,
+    write_if_open,
+)
+from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
@@ -22,24 +35,11 @@ if TYPE_CHECKING:
     from weaklink.apps.intercept.repetition import RequestCopy
     from weaklink.apps.intercept.step_tracker import StepTracker
 
-CHUNK_BYTES = 1 << 16
 MAX_HELD_BYTES = 1 << 22
-RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
+# With the largest IP_MINTTL, Linux drops a connection's packets before TCP sees them.
+DROP_PACKETS_OPTION = (socket.IPPROTO_IP, 21, 255)
 PacketDropper = Callable[[asyncio.StreamWriter], None]
 CopySender = Callable[["RequestCopy"], Callable[[], object]]  # As `RepetitionPort.send_copy`.
-
-
-def reset_connection(writer: asyncio.StreamWriter) -> None:
-    """Close a connection with a reset."""
-    if not writer.is_closing():
-        sock = writer.get_extra_info("socket")
-        with contextlib.suppress(OSError):  # On macOS, this fails after the peer's reset.
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
-        writer.transport.abort()
-
-
-class InjectedResetError(ConnectionResetError):
-    """A fault resets the client's connection."""
 
 
 class InterceptedStream:
@@ -207,3 +207,83 @@ class RelayInterception:
     def list_undecoded_flows(self) -> list[TrafficFlow]:
         assert self._tracker is not None
         return self._tracker.traffic.list_flows()
+
+
+class InterceptingRelays(RelayGroup):
+    """Relays that pass each connection through an interceptor, once `interception` is open."""
+
+    def __init__(self, seed: str) -> None:
+        super().__init__(seed)
+        self.interception = RelayInterception(self._update_outages, self._drop_incoming_packets)
+
+    @contextlib.contextmanager
+    def _filter_streams(self, connection: RelayedConnection) -> Iterator[FilteredStreams]:
+        client_reader, client_writer = connection.client
+        server_reader, server_writer = connection.server
+        send_copy = partial(self._start_copy, connection.link, connection.target)
+        intercepted = self.interception.create_connection(
+            connection.link, (client_writer, server_writer), self._rng.random, send_copy
+        )
+        if intercepted is None:
+            yield FilteredStreams(client_reader, server_reader)
+            return
+
+        if peer := client_writer.get_extra_info("peername"):
+            intercepted.set_client_port(self.find_real_peer(peer)[1])
+        pumps = [
+            intercepted.read(client_reader, is_from_client=True),
+            intercepted.read(server_reader, is_from_client=False),
+        ]
+        try:
+            yield FilteredStreams(intercepted.to_server, intercepted.to_client, pumps)
+        finally:
+            intercepted.unregister()
+
+    def find_real_peer(self, peer: SocketAddress) -> SocketAddress:
+        """Return the address from which a program has connected, given a socket's `peer`."""
+        return peer
+
+    def _drop_incoming_packets(self, writer: asyncio.StreamWriter) -> None:
+        if sys.platform == "linux":
+            writer.get_extra_info("socket").setsockopt(*DROP_PACKETS_OPTION)
+
+    def _update_outages(self) -> None:
+        for relay in self._relays:
+            relay.set_outage(is_active=self.interception.is_refusing(relay.node))
+
+    def _start_copy(
+        self, link: DirectedLink, target: SocketAddress, copy: RequestCopy
+    ) -> Callable[[], object]:
+        return self._start_task(self._send_copy(link, target, copy)).cancel
+
+    async def _send_copy(
+        self, link: DirectedLink, target: SocketAddress, copy: RequestCopy
+    ) -> None:
+        """Repeat a request on a new connection, and pass what the server answers to `copy`."""
+        with contextlib.suppress(OSError):
+            await self._wait_until_healed(link)
+            reader, writer = await self._connect(link, target)
+            with contextlib.closing(writer):
+                writer.write(copy.on_connect())
+                while data := await reader.read(CHUNK_BYTES):
+                    write_if_open(writer, copy.on_data(data) or b"")
+        copy.on_data(b"")
+
+
+class InterceptingFabric(TcpRelayFabric, InterceptingRelays):
+    """A fabric of relays that inject link faults, and can also intercept requests.
+
+    Attributes:
+        sources: The node on whose behalf a relay has connected, by the connection's local port.
+    """
+
+    def __init__(self, seed: str, address: str) -> None:
+        super().__init__(seed, address)
+        self.sources: dict[int, NodeId] = {}
+
+    async def _connect(self, link: DirectedLink, target: SocketAddress) -> Streams:
+        reader, writer = await super()._connect(link, target)
+        source, _ = link
+        local_port = writer.get_extra_info("sockname")[1]
+        self.sources[local_port] = source
+        return reader, writer

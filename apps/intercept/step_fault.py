@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, UnsetType
 
+from weaklink.apps.intercept.actions import KillSender, MarkStepFault
 from weaklink.apps.intercept.http_fault import DEFAULT_STATUS, TRANSIENT_STATUSES
 from weaklink.apps.intercept.steps import (
     DEFAULT_GRACE_PERIOD,
@@ -29,8 +30,6 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     ClusterView,
     KillNode,
-    KillSender,
-    MarkStepFault,
     PowerFailure,
     StartNode,
     TerminateNode,

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.nemesis import CLIENTS, ConnectionFault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import WATCH, Op, observation
 
@@ -25,7 +26,6 @@ DEFAULT_GRACE_PERIOD = 10 * SECOND
 # A backlog forms before the signal, and the step is still in progress when the program handles it.
 TERMINATION_DELAY = SECOND // 2
 TERMINATION_HOLD = 3 * SECOND // 2
-CLIENTS = "clients"  # Represents all clients as one end of a link.
 DISK = "disk"  # The receiver of a sync or rename.
 REPEAT_DURATION = 3 * SECOND  # By default, how long the copy of a request may take.
 # The former names of effects, which saved histories and old plans contain.
@@ -189,14 +189,12 @@ class StepAnchor(Struct, frozen=True):
     occurrence: int
 
 
-class RequestRule(Struct, frozen=True):
+class RequestRule(ConnectionFault, frozen=True):
     """An effect, and the requests to which interceptors apply it.
 
     A rule matches either a `step`, or the HTTP requests with its `links`, `method` and `path`.
 
     Attributes:
-        tag: Identifies the rule, so that it can be removed independently of others.
-        links: Pairs of the sending and the receiving node. "clients" represents all clients.
         error: The name of the error reply, or an HTTP status. It is "" for other effects. Requests
             that cannot get this error are passed over.
         delay: How long data is held back, in nanoseconds. 0 means until the rule is removed.
@@ -211,8 +209,6 @@ class RequestRule(Struct, frozen=True):
         after: Requests match only after this one. It tells work from polls with the same label.
     """
 
-    tag: str
-    links: tuple[tuple[NodeId, NodeId], ...]
     effect: StepEffect
     error: str = ""
     delay: Nanos = 0

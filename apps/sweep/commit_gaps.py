@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 
-from weaklink.apps.intercept.steps import CLIENTS, StepKind
+from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.session_spec import CommitSample, RequestObservation, ScenarioRecording
 from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.nemesis import CLIENTS
 
 # If fewer background commits are expected during a request, some execution will have none.
 _RARE_COMMITS = 0.1

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from weaklink.apps.intercept.steps import CLIENTS, Step, StepKind
+from weaklink.apps.intercept.steps import Step, StepKind
 from weaklink.apps.sweep.effects.checker import list_unread_data
 from weaklink.apps.sweep.effects.records import ChangeKind, Measure, TableChange
 from weaklink.apps.sweep.effects.reference import count_rows
@@ -21,6 +21,7 @@ from weaklink.apps.sweep.session_spec import FILES_TABLE, RequestProfile, Servic
 from weaklink.apps.sweep.sweep_cases import SweepStatus
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import join_truncated, pluralize
 
 _MAX_LISTED = 3

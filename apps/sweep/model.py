@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Hashable, Sequence
 
-from weaklink.apps.intercept.steps import CLIENTS, StepEvent, StepKind
+from weaklink.apps.intercept.steps import StepEvent, StepKind
 from weaklink.apps.sweep.effects.outcomes import is_like
 from weaklink.apps.sweep.effects.profiles import learn_profile
 from weaklink.apps.sweep.effects.records import ChangeKind, TableKey
@@ -23,6 +23,7 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import DATASTORES
 from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import join_truncated
 
 

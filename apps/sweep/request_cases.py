@@ -9,7 +9,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import (
-    CLIENTS,
     DELIVERY_PREFIX,
     DISK,
     EMPTY_REPLY_SUFFIX,
@@ -28,6 +27,7 @@ from weaklink.apps.sweep.scenario.traces import StepKey, generalize_labels, get_
 from weaklink.apps.sweep.session_spec import CaseKind, CaseSpec, RequestId, RequestObservation
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepTargets
 from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.nemesis import CLIENTS
 
 MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
 BRIEF_DURATION = 100 * MS

@@ -34,7 +34,13 @@ from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, Sessi
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
-from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    Action,
+    ActionResult,
+    HealLinks,
+    ResetConnections,
+)
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
@@ -262,8 +268,6 @@ class Cluster(FaultInjector):
             FaultError: If a name is unknown, or the cluster cannot intercept connections.
         """
         __tracebackhide__ = True
-        from weaklink.nemesis.connection_reset import build_reset_action
-
         description = describe_call("reset", sides)
         tag = next(self._tags)
         links = self._links_between(description, sides)
@@ -271,7 +275,7 @@ class Cluster(FaultInjector):
             number = self._call("reset_connections", links)
             fault = self._record_ended_fault(description, {"connections": number} if number else {})
         else:
-            fault = self._inject(description, {build_reset_action(tag, links): HealLinks(tag)})
+            fault = self._inject(description, {ResetConnections(tag, links): HealLinks(tag)})
             fault.heal()
         if require_effect and not fault.evidence:
             raise FaultError(

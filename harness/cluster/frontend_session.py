@@ -18,8 +18,8 @@ from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
     ActionResult,
+    ConnectionFault,
     DirectedLink,
-    DisruptRequests,
     DropLinks,
     HealLinks,
 )
@@ -68,7 +68,7 @@ class FrontendSession(BaseClusterSession):
 
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results."""
-        if any(isinstance(action, DisruptRequests) for action in actions):
+        if any(isinstance(action, ConnectionFault) for action in actions):
             return [ActionResult(False, NO_INTERCEPTION_REASON)] * len(actions)
         results = await self._frontend.apply_actions(*actions)
         for action, result in zip(actions, results, strict=True):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.steps import StepFault
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import StubCall
@@ -37,22 +38,21 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, node_url
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
+    CONNECTIONS,
     CUT,
     DELAY,
-    HTTP_REQUESTS,
     Action,
     ActionResult,
-    DisruptRequests,
+    ConnectionFault,
     KillNode,
     PowerFailure,
     StartNode,
     TerminateNode,
-    has_request_faults,
+    has_connection_faults,
 )
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.history.node_state import NodeId
@@ -73,7 +73,7 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
     plan = setup.plan
     spec = components.system_spec(plan)
     system = components.build_system(spec)
-    effects = {CUT, DELAY, HTTP_REQUESTS} if _can_intercept_http(plan, system) else {CUT, DELAY}
+    effects = {CUT, DELAY, CONNECTIONS} if _can_intercept_http(plan, system) else {CUT, DELAY}
     return DriverConfig(
         spec=spec,
         system=system,
@@ -201,9 +201,9 @@ class ClusterSession(BaseClusterSession):
         super().__init__(blocking, send, errors)
         self._send = send
         self._environment = blocking.environment
-        assert isinstance(self._environment.cluster, ExternalCluster)
+        assert isinstance(self._environment.cluster, ApplicationCluster)
         self._cluster = self._environment.cluster
-        self._intercepts_http = has_request_faults(config.nemesis)
+        self._intercepts_http = has_connection_faults(config.nemesis)
         self._ends: dict[int, TunnelEnd] = {}
         self._step_faults: dict[str, ArmedStepFault] = {}
         self._killed: set[NodeId] = set()
@@ -286,7 +286,7 @@ class ClusterSession(BaseClusterSession):
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results. Wait for restarted nodes."""
         if not self._intercepts_http and any(
-            isinstance(action, DisruptRequests) for action in actions
+            isinstance(action, ConnectionFault) for action in actions
         ):
             return [ActionResult(False, NO_RELAYS_REASON)] * len(actions)
         if starts := [action.node for action in actions if isinstance(action, StartNode)]:

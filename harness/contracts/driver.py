@@ -20,7 +20,7 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_request_faults
+from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_connection_faults
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
@@ -232,7 +232,7 @@ class DriverConfig(Struct, frozen=True):
     @property
     def intercepts_requests(self) -> bool:
         """Whether the run must parse connections, to track steps or to disrupt requests."""
-        return self.records_steps or has_request_faults(self.nemesis)
+        return self.records_steps or has_connection_faults(self.nemesis)
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
         """Parse the plan's `driver_options` into the struct `cls`, ignoring keys that it lacks.

@@ -16,10 +16,11 @@ from typing import Any, Protocol, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import CLIENTS as CLIENTS, RequestRule, StepFault
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+
+CLIENTS = "clients"  # Represents all clients as one end of a link.
 
 CUT = "cut"
 DELAY = "delay"
@@ -27,8 +28,8 @@ LOSS = "loss"
 DUPLICATE = "duplicate"
 REORDER = "reorder"
 LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # The effects of network faults.
-# A further effect, which a driver prepares for only if the nemesis declares it.
-HTTP_REQUESTS = "http"
+# The effect of a `ConnectionFault`, which a driver prepares for only if the nemesis declares it.
+CONNECTIONS = "connections"
 
 # Fault targets that select nodes by their reported role, or by count; see nemesis/target.py.
 ROLE_TARGETS = ("leader", "head", "tail", "middle", "manager", "follower")
@@ -184,35 +185,26 @@ class ShapeLinks(Struct, frozen=True, tag=True):
     late: Nanos = 0
 
 
-class DisruptRequests(RequestRule, frozen=True, tag=True):
-    """An action that applies a rule to requests or connections, until `HealLinks` removes it.
+class ConnectionFault(Struct, frozen=True):
+    """The base of actions that affect single TCP connections, until `HealLinks` ends them.
 
-    The nemesis must have `HTTP_REQUESTS` in its attribute `disturbs`.
+    The nemesis must have `CONNECTIONS` in its attribute `disturbs`.
+
+    Attributes:
+        tag: Identifies the fault, so that `HealLinks` can remove it independently of others.
+        links: Pairs of the connecting and the listening node. "clients" represents all clients.
     """
 
-
-class KillSender(Struct, frozen=True, tag=True):
-    """An action that kills only the process of `node` that has reached the step of `fault`.
-
-    Until that fault ends, an exit of the whole node is its consequence, and not a crash.
-    """
-
-    node: NodeId
-    fault: StepFault
+    tag: str
+    links: tuple[DirectedLink, ...]
 
 
-class MarkStepFault(Struct, frozen=True, tag=True):
-    """An action that records the start of a fault whose step was reached, or that ends the fault.
-
-    The end releases the affected connection. A step that was not reached is no longer awaited.
-    """
-
-    fault: StepFault
-    is_active: bool
+class ResetConnections(ConnectionFault, frozen=True, tag=True):
+    """An action that resets the established connections at both ends. New connections work."""
 
 
 class HealLinks(Struct, frozen=True, tag=True):
-    """An action that removes the `DropLinks`, `ShapeLinks` or `DisruptRequests` with this `tag`.
+    """An action that removes the `DropLinks`, `ShapeLinks` or `ConnectionFault` with this `tag`.
 
     Other faults on the same links remain active.
     """
@@ -351,13 +343,21 @@ class CorruptFile(Struct, frozen=True, tag=True):
     truncate: bool = False
 
 
+class ExtensionAction(Struct, frozen=True):
+    """The base of actions that only a subclass of `ExternalCluster` executes."""
+
+    def skip_reason(self, view: ClusterView) -> str:
+        """Return why the action cannot be applied now, or "" if it can."""
+        return ""
+
+
 ClockAction = BumpClock | StrobeClock | ResetClock
 # These affect only the disk. `PowerFailure` also kills the node.
 DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
 # These do not apply to state machine systems.
 ExternalSystemAction = (
-    Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand | DisruptRequests
-    | MarkStepFault | KillSender | CorruptFile
+    Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand | ConnectionFault
+    | CorruptFile | ExtensionAction
 )  # fmt: skip
 Action = (
     StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode
@@ -389,7 +389,7 @@ class ActionResult(Struct, frozen=True):
     - `PauseNode`: `{"state": "stopped"}`.
     - `WipeNode`: `{"records": n}`, or `{"files": n}` for an external program.
     - `HealLinks`: the nonzero counts "dropped", "delayed", "lost", "duplicated" and "reordered",
-      or "requests" and "connections" after `DisruptRequests`.
+      or "requests" and "connections" after a `ConnectionFault`.
     - `BumpClock` and `StrobeClock`: `{"moved_ms": n}`, as measured on the node's clock.
     - `ResetClock`: `{"off_ms": n}`, the offset before the reset.
     - `PowerFailure`: `{"signal": 9, "lost": records}`, and `{"torn": 1}` for a torn write.
@@ -522,7 +522,7 @@ class Nemesis(Protocol):
     """Translates the operations of one kind of fault into actions, without side effects.
 
     A network nemesis may also have the attribute `disturbs`: the subset of `LINK_EFFECTS` that it
-    uses, and `HTTP_REQUESTS`. The default is `LINK_EFFECTS`.
+    uses, and `CONNECTIONS`. The default is `LINK_EFFECTS`.
 
     Operations of different packages run concurrently. A nemesis that serves several packages may
     have the method `are_related(first, second)`, which says that two operations must not overlap.
@@ -585,9 +585,9 @@ def has_clock_faults(nemesis: Nemesis) -> bool:
     return not nemesis.required_actions.isdisjoint((BumpClock, StrobeClock))
 
 
-def has_request_faults(nemesis: Nemesis) -> bool:
-    """Return whether a nemesis can disrupt HTTP requests. If so, connections must be parsed."""
-    return HTTP_REQUESTS in getattr(nemesis, "disturbs", ())
+def has_connection_faults(nemesis: Nemesis) -> bool:
+    """Return whether a nemesis can affect single connections. If so, they need TCP relays."""
+    return CONNECTIONS in getattr(nemesis, "disturbs", ())
 
 
 class FaultReport(Struct, frozen=True, omit_defaults=True):

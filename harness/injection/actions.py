@@ -26,18 +26,17 @@ from weaklink.harness.contracts.nemesis import (
     BumpClock,
     ClockAction,
     ClusterView,
+    ConnectionFault,
     CorruptFile,
     CorruptRecord,
     DiskAction,
-    DisruptRequests,
     DropLinks,
+    ExtensionAction,
     ExternalSystemAction,
     FillDisk,
     HealDisk,
     HealLinks,
     KillNode,
-    KillSender,
-    MarkStepFault,
     PauseNode,
     PowerFailure,
     Reconfigure,
@@ -219,11 +218,13 @@ def skip_reason(
         if action.tag in active_tags:
             return ""
         return f"no link fault with the tag {action.tag!r} is active"
-    if isinstance(action, StartCommand | AwaitCommand | MarkStepFault):
+    if isinstance(action, StartCommand | AwaitCommand):
         return ""
+    if isinstance(action, ExtensionAction):
+        return action.skip_reason(view)
 
     all_nodes = {*view.nodes, *view.managers}
-    if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):
+    if isinstance(action, DropLinks | ShapeLinks | ConnectionFault):
         return _link_fault_skip_reason(action, all_nodes, active_tags)
     node = action.node
     if node not in all_nodes:
@@ -248,7 +249,7 @@ def _node_state_skip_reason(action: Action, node: NodeId, view: ClusterView) -> 
         return f"{node} is paused" if paused else ""
     if isinstance(action, ResumeNode):
         return "" if paused else f"{node} is not paused"
-    assert isinstance(action, KillNode | KillSender | PowerFailure), f"unknown action {action!r}"
+    assert isinstance(action, KillNode | PowerFailure), f"unknown action {action!r}"
     return ""
 
 
@@ -272,7 +273,7 @@ def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
 
 
 def _link_fault_skip_reason(
-    action: DropLinks | ShapeLinks | DisruptRequests,
+    action: DropLinks | ShapeLinks | ConnectionFault,
     all_nodes: set[NodeId],
     active_tags: Collection[str],
 ) -> str:

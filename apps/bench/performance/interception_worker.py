@@ -19,7 +19,8 @@ from typing import Any
 
 import uvloop
 
-from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, TcpRelay
+from weaklink.apps.intercept.relay_interception import InterceptingRelays
+from weaklink.harness.drivers.live.network.tcp_relay import TcpRelay
 
 LINK = ("app", "server")
 CHUNK_BYTES = 1 << 16
@@ -52,7 +53,7 @@ def feed_current(interception: Any, chunks: list[tuple[bool, bytes]]) -> None:
         interceptor.feed(data, is_from_client=is_from_client)
 
 
-def measure_state_machine(group: RelayGroup, path: Path) -> float:
+def measure_state_machine(group: InterceptingRelays, path: Path) -> float:
     connections = [
         [
             (index % 2 == 0, turn[start : start + CHUNK_BYTES])
@@ -67,7 +68,7 @@ def measure_state_machine(group: RelayGroup, path: Path) -> float:
     return time.process_time() - start_s
 
 
-async def measure_relay(group: RelayGroup, server_port: int) -> float:
+async def measure_relay(group: InterceptingRelays, server_port: int) -> float:
     """Print the port of a relay, and run it until standard input is closed."""
     target = "127.0.0.1", server_port
     relay = TcpRelay(
@@ -83,7 +84,7 @@ async def measure_relay(group: RelayGroup, server_port: int) -> float:
 
 
 def main(mode: str, argument: str) -> None:
-    group = RelayGroup("benchmark")
+    group = InterceptingRelays("benchmark")
     reports = list[object]()
     start_recording(group.interception, reports.append)
     if mode == "relay":

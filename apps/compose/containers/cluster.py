@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, RestartLimits
 from weaklink.apps.compose.containers import helper_main
 from weaklink.apps.compose.containers.ca_bundles import extend_bundles
@@ -40,7 +41,6 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.history.node_state import NodeId
@@ -62,8 +62,8 @@ class ContainerDisks(ExternalDisks):
         return True
 
 
-class ContainerCluster(ExternalCluster):
-    """An `ExternalCluster` whose hosts are `ContainerHosts`."""
+class ContainerCluster(ApplicationCluster):
+    """An `ApplicationCluster` whose hosts are `ContainerHosts`."""
 
     hosts: ContainerHosts
     network: ContainerNetwork

@@ -22,28 +22,26 @@ from functools import partial
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
+from weaklink.apps.cluster.network import ApplicationNetwork
 from weaklink.apps.compose.containers import helper_main, nft_rules
 from weaklink.apps.compose.containers.engine import run_in_thread
 from weaklink.apps.compose.containers.helper_server import HelperServer
 from weaklink.apps.compose.containers.hosts import ContainerHost, ContainerHosts
 from weaklink.apps.intercept.bypass_monitor import BypassMonitor, MonitoredNode
+from weaklink.apps.intercept.interception import RequestInterception
+from weaklink.apps.intercept.relay_interception import DROP_PACKETS_OPTION, InterceptingRelays
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
+from weaklink.harness.drivers.live.external_network import run_nft
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
-from weaklink.harness.drivers.live.network.tcp_relay import (
-    DROP_PACKETS_OPTION,
-    RelayGroup,
-    Streams,
-    TcpRelay,
-)
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.tcp_relay import Streams, TcpRelay
 from weaklink.harness.history.node_state import NodeId
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25
@@ -51,7 +49,7 @@ DISCOVERY_INTERVAL_S = 0.7  # TCP repeats a SYN after 1 s.
 DOCKER_RESOLVER = "127.0.0.11"
 
 
-class ContainerRelays(RelayGroup):
+class ContainerRelays(InterceptingRelays):
     """Relays that connect from the holder of each link's source."""
 
     def __init__(self, seed: str, hosts: ContainerHosts) -> None:
@@ -111,7 +109,7 @@ class _HolderUnixTable:
         """Do nothing, because the holder closes the table after each call."""
 
 
-class ContainerNetwork(ExternalNetwork):
+class ContainerNetwork(ApplicationNetwork):
     """The addresses of containers. Nodes use their own ports, and find each other by name."""
 
     _hosts: ContainerHosts

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.network import ApplicationNetwork
 from weaklink.apps.services.stubs.calls import (
     PortTls,
     RunCertificate,
@@ -37,7 +38,6 @@ from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED
 from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.node_state import NodeId
@@ -66,7 +66,7 @@ class StubServers:
         certificate: What the stubs with TLS present. Set it before they start.
     """
 
-    def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
+    def __init__(self, network: ApplicationNetwork, triggers: TriggerSet) -> None:
         self._network = network
         self._triggers = triggers
         self._stubs: dict[NodeId, SupportsStubCalls] = {}

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.simulation.backend.disks import (
     FileSizeScanner,
     SimulatedProgramDisks,
@@ -18,15 +19,14 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import ActionResult
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.trigger_poller import poll_triggers
 from weaklink.harness.history.node_state import NodeId
 
 TRIGGER_POLL_INTERVAL_S = 0.05  # A scan takes no simulated time.
 
 
-class SimulatedProcessCluster(ExternalCluster):
-    """An `ExternalCluster` whose hosts, network and disks are those of the simulator."""
+class SimulatedProcessCluster(ApplicationCluster):
+    """An `ApplicationCluster` whose hosts, network and disks are those of the simulator."""
 
     hosts: SimulatedHosts
     is_sandboxed = True

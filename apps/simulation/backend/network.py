@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.intercept.interception import RequestInterception
 from weaklink.apps.intercept.request_faults import InterceptionReport
 from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.apps.intercept.traffic import TrafficFlow
@@ -18,13 +20,12 @@ from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, ShapeLinks
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.network.connections import SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 
 
-class SimulatedNetwork(ExternalNetwork):
+class SimulatedNetwork(ApplicationNetwork):
     """Routes each port of 127.0.0.1, from any simulated host, to the node that owns it."""
 
     shares_localhost = True

@@ -13,7 +13,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import (
-    CLIENTS,
     DELIVERY_PREFIX,
     EMPTY_REPLY_SUFFIX,
     Step,
@@ -21,6 +20,7 @@ from weaklink.apps.intercept.steps import (
     StepKind,
 )
 from weaklink.apps.sweep.session_spec import RequestObservation
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import join_truncated, pluralize
 
 MIN_REPEATS = 3  # A step that occurs twice may be the bug, so both occurrences are drawn.

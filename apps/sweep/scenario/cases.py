@@ -12,7 +12,7 @@ from contextlib import ExitStack, suppress
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import CLIENTS, StepFault
+from weaklink.apps.intercept.steps import StepFault
 from weaklink.apps.sweep.effects.outcomes import (
     classify_case,
     classify_request,
@@ -45,7 +45,7 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import Action, ActionResult, KillNode, StartNode
+from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, KillNode, StartNode
 from weaklink.harness.history.op import Op
 
 BACKLOG_SIZE = 30

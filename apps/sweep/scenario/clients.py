@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.compose.container_spec import COMMAND_CONTAINER
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.workload.assembly import ApplicationWorkload
@@ -22,7 +23,6 @@ from weaklink.harness.contracts.driver import DriverConfig, select_options
 from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 
@@ -40,7 +40,7 @@ async def open_scenario(
     """Put a gate in front of a running application. A built-in workload has no scripts."""
     cluster = environment.cluster
     application = config.application
-    assert isinstance(cluster, ExternalCluster) and isinstance(application, ApplicationWorkload)
+    assert isinstance(cluster, ApplicationCluster) and isinstance(application, ApplicationWorkload)
     if built_plan.has_command:
         options = select_options(CommandOptions, built_plan.workload.options)
         if options.command[0] == INTERACTIVE_COMMAND:
@@ -56,7 +56,7 @@ async def open_scenario(
 
 
 def _create_command_scenario(
-    options: CommandOptions, directory: str, cluster: ExternalCluster
+    options: CommandOptions, directory: str, cluster: ApplicationCluster
 ) -> CommandScenario | ContainerCommandScenario:
     system = cluster.system
     if isinstance(system, SupportsContainers):

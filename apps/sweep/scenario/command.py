@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.certificates import add_trust_variables
 from weaklink.apps.services.stubs.calls import CA_FILE
 from weaklink.apps.sweep.scenario.command_engine import EXPLANATION, EngineBlocker
@@ -27,7 +28,6 @@ from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.client.request_rendering import PLACEHOLDER_PATTERN, render_text
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.drivers.live.hosts.child_env import (
     child_environment,
@@ -55,7 +55,9 @@ class CommandScenario:
 
     scripts = (COMMAND,)
 
-    def __init__(self, options: CommandOptions, directory: str, cluster: ExternalCluster) -> None:
+    def __init__(
+        self, options: CommandOptions, directory: str, cluster: ApplicationCluster
+    ) -> None:
         host = cluster.hosts.controller_host
         system = cluster.system
         assert isinstance(host, LocalHost) and isinstance(system, MultiServiceSystem)

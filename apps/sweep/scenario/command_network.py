@@ -10,12 +10,12 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_exchange import GateUpstream
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import NodeAddresses, SupportsContainers
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
@@ -33,7 +33,7 @@ class CommandNetwork:
         limitation: What the command cannot reach without namespaces, for its failure message.
     """
 
-    def __init__(self, cluster: ExternalCluster, gate: RequestGate) -> None:
+    def __init__(self, cluster: ApplicationCluster, gate: RequestGate) -> None:
         self._cluster = cluster
         self._gate = gate
         self.thread = ThreadPoolExecutor(1, "command")

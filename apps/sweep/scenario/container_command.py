@@ -11,6 +11,7 @@ import signal
 from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.compose.container_spec import COMMAND_CONTAINER
 from weaklink.apps.compose.containers import nft_rules
 from weaklink.apps.compose.containers.hosts import ContainerHosts
@@ -22,7 +23,6 @@ from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.external_network import run_nft
 from weaklink.harness.drivers.live.hosts.host import RUNNING, STOPPED
 from weaklink.harness.drivers.live.network import loopback_nat
@@ -36,7 +36,7 @@ class ContainerCommandScenario:
 
     scripts = (COMMAND,)
 
-    def __init__(self, options: CommandOptions, cluster: ExternalCluster) -> None:
+    def __init__(self, options: CommandOptions, cluster: ApplicationCluster) -> None:
         assert isinstance(cluster.hosts, ContainerHosts)
         self._hosts = cluster.hosts
         self._clients = cluster.hosts.containers[CLIENTS]

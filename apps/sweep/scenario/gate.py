@@ -16,6 +16,7 @@ from functools import cached_property, partial
 import h11
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.protocols.decoder import MAX_BUFFER_BYTES
 from weaklink.apps.intercept.protocols.http1 import Http1Decoder
 from weaklink.apps.sweep.scenario.gate_exchange import (
@@ -28,7 +29,6 @@ from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestQueue
 from weaklink.harness.base.tls_contexts import create_server_context
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.services.group import ServiceGroup
@@ -48,7 +48,7 @@ class RequestGate:
         queue: Receives the requests. While it is None, connections are reset.
     """
 
-    def __init__(self, cluster: ExternalCluster, repeated: Collection[str] = ()) -> None:
+    def __init__(self, cluster: ApplicationCluster, repeated: Collection[str] = ()) -> None:
         self._cluster = cluster
         self._repeated = repeated
         self.queue: RequestQueue | None = None

@@ -20,6 +20,7 @@ from contextlib import suppress
 
 import msgspec
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestGroup, RequestQueue
 from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
@@ -27,7 +28,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.contracts.external_system import SupportsContainers
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.plan.schema import COMMAND
 
 HANDSHAKE_TIMEOUT_S = 30.0
@@ -54,7 +54,7 @@ class InteractiveScenario:
 
     scripts = (COMMAND,)
 
-    def __init__(self, options: CommandOptions, cluster: ExternalCluster) -> None:
+    def __init__(self, options: CommandOptions, cluster: ApplicationCluster) -> None:
         self._options = options
         self._cluster = cluster
         self._gate = RequestGate(cluster, options.repeated)

@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator
 
 from weaklink.apps.intercept.protocols.nats import REPLY_PREFIX
-from weaklink.apps.intercept.steps import CLIENTS, Step, StepEffect, StepEvent, StepKind
+from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepKind
 from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Effects,
@@ -24,6 +24,7 @@ from weaklink.apps.sweep.effects.records import (
     TableKey,
 )
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.contracts.nemesis import CLIENTS
 
 # The labels that publish, by protocol. They exclude replies to a caller, and JetStream's API.
 _PUBLICATIONS = {

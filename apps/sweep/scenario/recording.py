@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import CLIENTS, StepEvent
+from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.effects.records import ChangeKind, Effects, RowChange, TableKey
 from weaklink.apps.sweep.scenario.gate_queue import RequestGroup
 from weaklink.apps.sweep.scenario.messages import find_outgoing_messages
@@ -31,6 +31,7 @@ from weaklink.apps.sweep.session_spec import (
     StartMode,
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.checkpoints import CheckpointError
 
 # A test has its own timeouts, so the jobs of one write get only this long before the next write.

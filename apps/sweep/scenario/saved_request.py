@@ -7,11 +7,11 @@ import pickle
 from contextlib import closing
 from pathlib import Path
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_exchange import BufferedRequest, UpstreamCall
 from weaklink.apps.sweep.scenario.gate_queue import RequestGroup, find_worst_reply
 from weaklink.apps.sweep.session_spec import ClientReply, SessionSpec
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 
 
 def _get_path(store: str, checkpoint: str) -> Path:
@@ -30,7 +30,7 @@ def save_request(group: RequestGroup, store: str, checkpoint: str) -> None:
 class SavedRequest:
     """The `HeldRequest` that `save_request` has written to `path`. No client awaits its reply."""
 
-    def __init__(self, cluster: ExternalCluster, path: Path) -> None:
+    def __init__(self, cluster: ApplicationCluster, path: Path) -> None:
         self._gate = RequestGate(cluster)
         self.label: str
         self._members: list[tuple[BufferedRequest, str, str]]
@@ -59,7 +59,7 @@ class SavedScenario:
 
     failure = ""
 
-    def __init__(self, cluster: ExternalCluster, spec: SessionSpec) -> None:
+    def __init__(self, cluster: ApplicationCluster, spec: SessionSpec) -> None:
         self.scripts = spec.facts.scripts
         self._unsent = [SavedRequest(cluster, _get_path(spec.checkpoint_store, spec.checkpoint))]
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.step_fault import StepNemesis
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.simulation.backend.hosts import SimulatedHosts
@@ -32,7 +33,6 @@ from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.contracts.workload import copy_with
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 
@@ -73,7 +73,7 @@ async def _run_session(
     async with AsyncExitStack() as cleanup:
         cluster = environment.cluster
         rules = IgnoreRules(plan.observe.ignore)
-        assert isinstance(cluster, ExternalCluster)
+        assert isinstance(cluster, ApplicationCluster)
         inventory = find_stores(cluster, plan.observe.redis, rules)
         observer = StoreObserver(inventory, rules, spec.facts.started_s if spec.checkpoint else 0)
         cleanup.push_async_callback(observer.close)

@@ -6,11 +6,11 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.step_fault import StepNemesis
 from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import Action, ActionResult
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
 
@@ -31,7 +31,7 @@ class ArmedStepFault:
         self,
         fault: StepFault,
         duration: Nanos | None,
-        cluster: ExternalCluster,
+        cluster: ApplicationCluster,
         apply: Callable[[Sequence[Action]], Awaitable[list[ActionResult]]],
         record: Callable[[Op], object] = lambda op: None,
     ) -> None:

@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterab
 from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
-from weaklink.apps.intercept.steps import CLIENTS, StepEvent, StepKind
+from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.intercept.steps import StepEvent, StepKind
 from weaklink.apps.sweep.effects.records import Effects
 from weaklink.apps.sweep.scenario.messages import count_messages
 from weaklink.apps.sweep.scenario.ports import (
@@ -32,8 +33,8 @@ from weaklink.apps.sweep.session_spec import (
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 
 # Returns what matters about the effects, and how long that must stay the same.
 WatchRule: TypeAlias = Callable[[Effects], tuple[Hashable, Nanos]]
@@ -105,7 +106,7 @@ class ClusterWatcher:
         client: ScenarioClient,
         facts: ScenarioFacts,
     ) -> None:
-        assert isinstance(environment.cluster, ExternalCluster)
+        assert isinstance(environment.cluster, ApplicationCluster)
         self.environment = environment
         self.cluster = environment.cluster
         self.observer = observer

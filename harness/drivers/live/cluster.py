@@ -10,7 +10,7 @@ import asyncio
 import secrets
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +52,7 @@ from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import HandshakeLauncher, NodeSupervisor
 from weaklink.harness.drivers.live.trigger_poller import poll_triggers
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op
 from weaklink.harness.injection.actions import MembershipTracker, NodeFaults, RoleTracker
 from weaklink.harness.injection.triggers import PROGRAM_VERBS, TriggerSet
 
@@ -158,17 +159,20 @@ class LiveCluster(ABC):
         """Start watching the nodes' logs and files, if the plan triggers a fault on such events."""
         if not self.triggers.has_verb(*PROGRAM_VERBS):
             return
-        for member in self._nodes.values():
-            if self.is_stub(member.name):  # It reports each line of its log itself.
-                continue
+        for member in self._list_watched_nodes():
             self._watch_node(member)
 
     def _watch_node(self, member: ClusterMember) -> None:
         self._supervisor.run_in_background(poll_triggers(self.triggers, member))
 
-    def is_stub(self, node: NodeId) -> bool:
-        """Return whether a node belongs to a stub service, which only ExternalCluster can have."""
-        return False
+    def _list_watched_nodes(self) -> list[ClusterMember]:
+        """Return the nodes whose logs and files can trigger faults."""
+        return list(self._nodes.values())
+
+    def start_recording(  # noqa: B027
+        self, on_observation: Callable[[Op], None], now: Callable[[], Nanos]
+    ) -> None:
+        """Pass the events that a subclass observes to `on_observation`, once the clock runs."""
 
     def view(self) -> ClusterView:
         """Return a snapshot of the cluster's state."""
@@ -331,9 +335,6 @@ class LiveCluster(ABC):
     def record_action(self, action: Action) -> None:
         """Update the record of active clock and disk faults after `action` was applied."""
         self.node_faults.record(action)
-
-    async def record_traffic(self) -> None:  # noqa: B027
-        """Add the undecoded traffic to the history, if the run records steps without faults."""
 
     async def wait_until_stable(self) -> None:  # noqa: B027
         """Do nothing; a hook for waiting until crashed nodes have settled.

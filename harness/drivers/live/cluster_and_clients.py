@@ -103,13 +103,15 @@ class LiveEnvironment:
 
     async def _connect_external(self, cluster: ExternalCluster) -> None:
         """Connect the clients to external programs, and create the poller of any properties."""
-        from weaklink.apps.intercept.relay_interception import RelayInterception
-
         provider = self._application.clients if self._application else cluster.system
         with self.trace_requests() if self._is_smoke else nullcontext():
             await self.clients.connect_external(provider, cluster.network.routes[CLIENTS])
         cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
         if self._application and self._properties:
+            from weaklink.apps.cluster.application import ApplicationCluster
+            from weaklink.apps.intercept.relay_interception import RelayInterception
+
+            assert isinstance(cluster, ApplicationCluster)
             self.property_poller = self._application.create_poller(
                 self._properties,
                 cluster.network.direct_addresses,
@@ -139,10 +141,9 @@ class LiveEnvironment:
             self.cluster.origin += time.monotonic_ns() - started
 
     def start_clock(self, origin: Nanos) -> None:
-        """Start the run's clock at the monotonic time `origin`, and record the calls to stubs."""
+        """Start the run's clock at the monotonic time `origin`."""
         self.clock.start(origin)
-        if self._external_cluster:
-            self._external_cluster.stubs.start_recording(self._on_observation, self.clock.now)
+        self.cluster.start_recording(self._on_observation, self.clock.now)
 
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""

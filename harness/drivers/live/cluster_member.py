@@ -86,7 +86,7 @@ class ClusterMember:
         return self.process
 
     def attach(self, process: ProcessHandle) -> None:
-        """Begin a new incarnation that the controller itself runs, as it does for a stub."""
+        """Begin a new incarnation that the controller itself runs, without a process."""
         self.incarnation += 1
         self.killed = self.paused = False
         self.process = process

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Protocol
+
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
@@ -15,6 +17,26 @@ from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
 BACKENDS = ExtensionPoint[type[LiveCluster]]("BACKENDS")
 
 
+class ClusterSelector(Protocol):
+    """Lets an optional package run external programs in its own subclass of `ExternalCluster`."""
+
+    def select_cluster_class(self, config: DriverConfig) -> type[LiveCluster] | None:
+        """Return the subclass that a run needs, or None if it needs none of this package."""
+        ...
+
+
+CLUSTER_SELECTORS = ExtensionPoint[type[ClusterSelector]]("CLUSTER_SELECTORS")
+
+
+def _select_external_cluster(config: DriverConfig) -> type[LiveCluster]:
+    from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+
+    for selector in CLUSTER_SELECTORS.values():
+        if cluster_class := selector().select_cluster_class(config):
+            return cluster_class
+    return ExternalCluster
+
+
 def select_cluster_class(config: DriverConfig) -> type[LiveCluster]:
     """Return the class that runs the configuration's kind of system on its kind of hosts."""
     if isinstance(config.hosts, str) and config.hosts in BACKENDS:
@@ -23,9 +45,7 @@ def select_cluster_class(config: DriverConfig) -> type[LiveCluster]:
         case SupportsOwnHosts():
             return BACKENDS[config.system.hosts_kind]
         case ExternalSystem():
-            from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-
-            return ExternalCluster
+            return _select_external_cluster(config)
         case StdioSystem():
             return StdioCluster
         case _:

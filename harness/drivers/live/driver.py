@@ -135,7 +135,6 @@ class _LiveRun:
             missed_time = self._clock.missed_time()
             await asyncio.sleep(options.cooldown / SECOND)
             await cluster.wait_until_stable()
-            await cluster.record_traffic()
             node_states = await cluster.collect_final_states()
             metrics = {"ready_s": round(startup_s, 3), **await cluster.collect_metrics()}
             if missed_time > STALL_THRESHOLD:

@@ -11,9 +11,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.certificates import add_trust_variables
-from weaklink.apps.services.stubs.calls import SupportsStubCalls
-from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
@@ -53,8 +50,6 @@ class ExternalLauncher:
 
     Attributes:
         operator: Tracks the upgrades and reconfigurations that change how a node is started.
-        trust_directory: Where programs find the certificate of the run's authority, or "".
-        job_parent: Where the directories of jobs are, if not in the run's directory.
     """
 
     def __init__(
@@ -66,16 +61,11 @@ class ExternalLauncher:
         clocks: ExternalClocks,
         active_faults: NodeFaults,
         adapter_failures: AdapterFailures,
-        stubs: StubServers,
     ) -> None:
         self._system = system
         self._network = network
         self._disks = disks
         self._clocks = clocks
-        self._stubs = stubs
-        self.trust_directory = ""
-        self.job_parent: Path | None = None
-        self._is_restored = bool(config.restored_checkpoint)
         self._active_faults = active_faults
         # By node whose setup commands have run: whether they wrote to its data directory.
         self.setup_wrote_data: dict[NodeId, bool] = {}
@@ -85,8 +75,6 @@ class ExternalLauncher:
 
     async def reset(self, member: ClusterMember) -> None:
         """Delete a node's data and clear its clock and disk faults, before its first start."""
-        if self._is_restored:
-            return
         for name in DISK_DIRECTORIES:
             await member.host.call(host_files.remove_directory, f"{member.directory}/{name}")
         await clock_disk_faults.reset_faults(member.host.call, Path(member.wal_path))
@@ -94,10 +82,6 @@ class ExternalLauncher:
     async def launch(self, member: ClusterMember) -> ProcessHandle:
         """Prepare a node's disk, clock and ports, and start its program."""
         service = self._system.service_of(member.name)
-        if isinstance(service, SupportsStubCalls):
-            server = await self._stubs.start(member, service)
-            self._network.open_relays(member.name, for_clients=False)
-            return server
         spec = self.operator.get_system(member.name).launch(*self._get_layout(member))
         check_return_type(spec, service, "launch", LaunchSpec)
         programs = service.node_settings.list_programs()
@@ -117,8 +101,6 @@ class ExternalLauncher:
 
         The command reaches the nodes at the same addresses as clients do.
         """
-        if self.job_parent:
-            job.directory = str(self.job_parent / job.name)
         port_names = self._system.service_of(job.name).node_settings.ports
         address = job.host.address
         ports = dict(zip(port_names, find_free_ports(address, len(port_names)), strict=True))
@@ -147,9 +129,6 @@ class ExternalLauncher:
 
         `prefix` is prepended to the command line.
         """
-        if self.trust_directory:
-            environment = add_trust_variables(spec.environment, self.trust_directory)
-            spec = replace(spec, environment=environment)
         service = self._system.service_of(member.name)
         call = member.host.call
         cwd = self.operator.get_system(member.name).service_of(member.name).node_settings.cwd

@@ -8,17 +8,16 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.bypass_monitor import BypassMonitor
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.network import peer_identity
-from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
+from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.port_reservation import (
@@ -44,11 +43,9 @@ class ExternalNetwork:
         node_ports: The ports that were chosen for the nodes. Set them before `open` to reuse them.
         relay_ports: The same for the TCP relays.
         shares_localhost: Whether nodes on separate hosts reach one another at 127.0.0.1.
-        can_be_bypassed: Whether nodes can communicate without `interception` seeing it.
     """
 
     shares_localhost = False
-    can_be_bypassed = True
     _isolates_nodes = False  # Whether every socket on a node's host belongs to that node.
 
     def __init__(
@@ -66,12 +63,6 @@ class ExternalNetwork:
         self.addresses: dict[NodeId, NodeAddress] = {}
         self.routes: Mapping[NodeId, NodeAddresses] = {}
         self.direct_addresses: NodeAddresses = {}
-
-    @property
-    def interception(self) -> RequestInterception:
-        """What intercepts the requests on `routes`, if the run needs that."""
-        assert self._relays is not None, "only TCP relays can intercept requests on these hosts"
-        return self._relays.interception
 
     async def open(self, fabric: NetworkFabric) -> None:
         """Assign each node an address and ports, and make the nodes reachable through `fabric`.
@@ -127,6 +118,11 @@ class ExternalNetwork:
         if self._relays is not None:
             self._relays.refuse_connections(node)
 
+    def reset_connections(self, links: Sequence[DirectedLink]) -> int:
+        """Reset the connections on these links, and return how many were open."""
+        assert self._relays is not None, "only TCP relays can reset connections on these hosts"
+        return self._relays.reset_connections(links)
+
     async def has_connected(self, member: ClusterMember) -> bool:
         """Return whether a node has opened a TCP connection.
 
@@ -155,46 +151,6 @@ class ExternalNetwork:
     async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
         """Return hints if programs on `hosts` tried to connect out of an isolated network."""
         return ()
-
-    def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor | None:
-        """Return a monitor for the nodes of these services, or None if the hosts have none."""
-        return None
-
-    # Stubs
-
-    def bind_in_node(self, node: NodeId, port_name: str) -> socket.socket:
-        """Return a socket of the controller that is bound to a node's port, in the node's network.
-
-        Raises:
-            InfrastructureError: If the port is in use.
-        """
-        port = self.addresses[node].ports[port_name]
-        sock, host = self._create_stub_socket(node)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        try:
-            sock.bind((host, port))
-        except OSError as error:
-            sock.close()
-            message = f"cannot listen on port {port} for node {node}: {error.strerror}"
-            raise InfrastructureError(
-                message, code=ErrorCode.PORT_IN_USE, node=node, port=port
-            ) from None
-        return sock
-
-    def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
-        """Return an unbound socket in a node's network, and the IP address that it must bind."""
-        return socket.socket(), self.addresses[node].address
-
-    def list_host_names(self, node: NodeId) -> list[str]:
-        """Return the names and IP addresses at which programs may reach a node."""
-        return [LOOPBACK, *(route[node].address for route in self.routes.values())]
-
-    def identify_peer(self, peer: SocketAddress) -> NodeId | None:
-        """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
-        if self._relays is None:
-            return None
-        return self._relays.sources.get(peer[1]) or None
 
     # Port reservations, for a network that other programs use too
 

@@ -178,7 +178,8 @@ class PlanBuilder:
             for node in find_representative_nodes(fault.options, system):
                 try_build(self._errors, (*path, "to"), build, node, upgrade)
         supported = components.build_driver(plan, system).supported_actions
-        if missing := package.nemesis.required_actions - supported:
+        required = package.nemesis.required_actions
+        if missing := [action for action in required if not issubclass(action, tuple(supported))]:
             names = ", ".join(sorted(action.__name__ for action in missing))
             message = f"the {plan.driver} driver does not support the fault {fault.name} ({names})"
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))

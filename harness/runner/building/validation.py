@@ -17,10 +17,10 @@ from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsBackup
 from weaklink.harness.contracts.nemesis import (
     CORRUPT_FILE,
-    EXTERNAL_SYSTEM_ACTIONS,
     QUORUM_SAFE,
     ROLE_TARGETS,
     Backup,
+    ExternalSystemAction,
     Nemesis,
 )
 from weaklink.harness.contracts.stdio_node import StdioSystem
@@ -274,7 +274,9 @@ def check_fault(
         message = f"the fault needs {shards} shards, but {system.name!r} has {available_shards}"
         yield OptionError((*path, "shards"), message, OptionCode.CONFLICT)
 
-    needs_program = not nemesis.required_actions.isdisjoint(EXTERNAL_SYSTEM_ACTIONS)
+    needs_program = any(
+        issubclass(action, ExternalSystemAction) for action in nemesis.required_actions
+    )
     has_own_error = isinstance(system, StdioSystem) and fault.name == CORRUPT_FILE
     if needs_program and not (isinstance(system, ExternalSystem) or has_own_error):
         message = (

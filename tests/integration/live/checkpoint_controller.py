@@ -14,19 +14,19 @@ from urllib.request import ProxyHandler, build_opener
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.checkpoints import CheckpointError, CheckpointStore
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.runner.building.build import load_plan
 
 
 class Controller:
-    def __init__(self, cluster: ExternalCluster) -> None:
+    def __init__(self, cluster: ApplicationCluster) -> None:
         self._cluster = cluster
 
     async def save(self, name: str) -> str:
@@ -62,7 +62,7 @@ def main(directory: str, store: str, checkpoint: str, isolation: str) -> None:
     path = own_store.path if own_store else Path(store)
     config = replace(config, checkpoint_store=path, restored_checkpoint=checkpoint)
     with BlockingCluster(config, lambda op: None, reply) as running:
-        assert isinstance(running.environment.cluster, ExternalCluster)
+        assert isinstance(running.environment.cluster, ApplicationCluster)
         controller = Controller(running.environment.cluster)
         reply("started")
         for method, *args in map(json.loads, sys.stdin):

@@ -15,14 +15,13 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import make_program
-from weaklink.apps.intercept.relay_interception import RESET_ON_CLOSE
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.nftables_fabric import ShapingSupport
-from weaklink.harness.drivers.live.network.tcp_relay import Streams
+from weaklink.harness.drivers.live.network.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.testing.scenario import InjectActions, RunOp, run_scenario
 

@@ -21,9 +21,9 @@ from weaklink.harness.contracts.nemesis import (
     Backup,
     BumpClock,
     ClusterView,
+    ConnectionFault,
     CorruptFile,
     CorruptRecord,
-    DisruptRequests,
     DropLinks,
     FaultReport,
     HealDisk,
@@ -114,7 +114,7 @@ class FakeFaultCluster:
             return ActionResult(False, reason)
         self.actions.append(action)
         match action:
-            case DropLinks() | ShapeLinks() | DisruptRequests():
+            case DropLinks() | ShapeLinks() | ConnectionFault():
                 self.link_faults[action.tag] = action
             case HealLinks():
                 link_fault = self.link_faults.pop(action.tag)

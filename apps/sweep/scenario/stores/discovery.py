@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
@@ -20,7 +21,6 @@ from weaklink.apps.sweep.scenario.stores.tables import StoreReader, TableFilter
 from weaklink.apps.sweep.session_spec import StoreCoverage
 from weaklink.harness.base.install_hints import pip_install_command
 from weaklink.harness.contracts.external_system import node_url
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.services.program import ProgramSystem
@@ -41,7 +41,7 @@ class StoreInventory(Struct):
 
 
 def find_stores(
-    cluster: ExternalCluster, redis_patterns: Sequence[str], rules: IgnoreRules
+    cluster: ApplicationCluster, redis_patterns: Sequence[str], rules: IgnoreRules
 ) -> StoreInventory:
     """Return the stores of an open cluster, without connecting to them."""
     system = cluster.system
@@ -70,7 +70,7 @@ def find_stores(
 
 def _add_servers(
     inventory: StoreInventory,
-    cluster: ExternalCluster,
+    cluster: ApplicationCluster,
     service: str,
     nodes: Sequence[NodeId],
     rules: IgnoreRules,
@@ -89,7 +89,7 @@ def _add_servers(
 
 
 def _name_stores(
-    cluster: ExternalCluster, service: str, nodes: Sequence[NodeId]
+    cluster: ApplicationCluster, service: str, nodes: Sequence[NodeId]
 ) -> dict[str, NodeId]:
     """Return the nodes to read. Only those of a built-in database are known to be replicas."""
     is_builtin = not isinstance(cluster.system.service_of(nodes[0]), ProgramSystem)
@@ -98,7 +98,7 @@ def _name_stores(
     return {node: node for node in nodes}
 
 
-def _is_private_server(cluster: ExternalCluster, node: NodeId, url: str) -> bool:
+def _is_private_server(cluster: ApplicationCluster, node: NodeId, url: str) -> bool:
     """Return whether a URL is known to lead to a server that the run has started.
 
     A program's `url` may name any server, and the program may be a proxy for a host service.
@@ -111,14 +111,14 @@ def _is_private_server(cluster: ExternalCluster, node: NodeId, url: str) -> bool
     return endpoint == cluster.network.direct_addresses[node].endpoint("client")
 
 
-def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
+def _get_direct_url(cluster: ApplicationCluster, node: NodeId) -> str:
     adapter = cluster.system.service_of(node)
     address = cluster.network.direct_addresses.get(node)
     return node_url(adapter, address) if address and "client" in address.ports else ""
 
 
 async def inspect_containers(
-    cluster: ExternalCluster, stores: StoreCoverage, rules: IgnoreRules, survey_time_s: float
+    cluster: ApplicationCluster, stores: StoreCoverage, rules: IgnoreRules, survey_time_s: float
 ) -> StoreCoverage:
     """Add the durable Redis servers, and the databases that a survey could not observe."""
     if cluster.hosts.kind != "containers":
@@ -201,7 +201,7 @@ def create_server_reader(
 
 
 def _list_sqlite_sources(
-    cluster: ExternalCluster, programs: Mapping[str, Sequence[NodeId]], inventory: StoreInventory
+    cluster: ApplicationCluster, programs: Mapping[str, Sequence[NodeId]], inventory: StoreInventory
 ) -> Iterator[tuple[str, SqliteSource]]:
     if cluster.hosts.kind == "ssh":
         inventory.omitted.append("SQLite files on SSH hosts are not compared")
@@ -214,7 +214,7 @@ def _list_sqlite_sources(
 
 
 def _list_local_sources(
-    cluster: ExternalCluster, programs: Mapping[str, Sequence[NodeId]]
+    cluster: ApplicationCluster, programs: Mapping[str, Sequence[NodeId]]
 ) -> Iterator[tuple[str, SqliteSource]]:
     """Yield the directories of each service. One that is shared belongs to the first service."""
     hosts = cluster.hosts

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.interceptor import Forwarding, Interceptor
 from weaklink.apps.intercept.repetition import RequestCopy
 from weaklink.apps.intercept.step_tracker import StepTracker
 from weaklink.apps.intercept.steps import StepEffect
-from weaklink.harness.contracts.nemesis import DisruptRequests
 
 
 class FakeConnection:

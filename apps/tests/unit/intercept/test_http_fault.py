@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
 from tests.support.options import option_errors
+from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import find_plan_errors, load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -8,6 +8,7 @@ import h11
 import pytest
 
 from apps.tests.support.fakes.intercepted_connection import FakeConnection
+from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.interceptor import Forwarding
 from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.apps.intercept.request_faults import AffectedRequest
@@ -20,7 +21,7 @@ from weaklink.apps.intercept.steps import (
     StepKind,
     StepReached,
 )
-from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
+from weaklink.harness.contracts.nemesis import CLIENTS
 
 STATUS, RESET, DELAY, LOSE, FRAGMENT, HOLD = REPEATABLE_EFFECTS
 GET = b"GET /a?token=secret HTTP/1.1\r\nhOsT:  x \r\n\r\n"

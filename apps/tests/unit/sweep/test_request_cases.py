@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import CLIENTS, Step, StepEvent, StepKind
+from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.effects.records import ChangeKind, TableChange, TableKey
 from weaklink.apps.sweep.model import ScenarioModel
@@ -29,6 +29,7 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepTargets
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.nemesis import CLIENTS
 
 
 def exchange(step: Step, kind: StepKind = StepKind.WRITE) -> list[StepEvent]:

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from apps.tests.support.sweep_findings import REQUEST, make_case
-from weaklink.apps.intercept.steps import CLIENTS, Step, StepEvent, StepKind
+from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.apps.sweep.coverage import CoverageTable
 from weaklink.apps.sweep.effects.records import ChangeKind, RowChange, TableChange, TableKey
 from weaklink.apps.sweep.extent import SweepExtent
@@ -39,6 +39,7 @@ from weaklink.apps.sweep.sweep_cases import SweepStatus
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.executors.execution import error_result
 from weaklink.harness.store.run_directory import write_json

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import sys
 from collections.abc import Mapping, Sequence
 
@@ -62,8 +61,3 @@ class LocalNetwork(ExternalNetwork):
 
     def _choose_ports(self, count: int) -> Sequence[int]:
         return find_free_ports(self._hosts.controller_host.address, count)
-
-    def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
-        if node in self._reservations:
-            self._reservations[node].set_bindable(True)
-        return super()._create_stub_socket(node)

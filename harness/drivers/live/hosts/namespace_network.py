@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.bypass_monitor import BypassMonitor, MonitoredNode
-from weaklink.apps.intercept.unix_sockets import UnixSocketTable
-from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
@@ -20,7 +16,6 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.drivers.live.hosts.namespaces import NamespaceHosts
 from weaklink.harness.drivers.live.network import loopback_nat
-from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
 from weaklink.harness.drivers.live.port_reservation import (
@@ -61,26 +56,6 @@ class NamespaceNetwork(ExternalNetwork):
 
     async def close(self) -> None:
         await self._port_forwarder.close()
-
-    def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor:
-        nodes = []
-        for node, host in self._hosts.by_node.items():
-            with unshare.in_netns(self._hosts.netns_fd(node)):
-                table = UnixSocketTable()
-            nodes.append(MonitoredNode(services.get(node, node), host, table))
-        return BypassMonitor(
-            nodes,
-            relay_address=self._hosts.controller_host.address,
-            host_services=self._port_forwarder.services,
-        )
-
-    def identify_peer(self, peer: SocketAddress) -> NodeId | None:
-        owners = (name for name in self.routes if self._get_host(name).address == peer[0])
-        return super().identify_peer(peer) or next(owners, None)
-
-    def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
-        with unshare.in_netns(self._hosts.netns_fd(node)):
-            return socket.socket(), ""  # The node also has a management address.
 
     async def route_new_ports(self, member: ClusterMember) -> None:
         """Make any additional ports that the node `member` opened reachable through NAT.
@@ -147,11 +122,14 @@ class NamespaceNetwork(ExternalNetwork):
                 host.address,
                 *([self.direct_addresses[name].address] if name in self.direct_addresses else ()),
             ]
-            is_stub = isinstance(self._system.service_of(name), SupportsStubCalls)
             table = loopback_nat.format_nat_table(
-                own, self._build_nat_targets(name), hide_source=name != CLIENTS and not is_stub
+                own, self._build_nat_targets(name), hide_source=self._hides_sources(name)
             )
             await run_nft(host, loopback_nat.build_install_command(host.address), table)
+
+    def _hides_sources(self, name: NodeId) -> bool:
+        """Return whether the connections to a node appear to come from 127.0.0.1."""
+        return name != CLIENTS
 
     def _build_nat_targets(self, source: NodeId) -> loopback_nat.PortMap:
         """Return the NAT table for connections that the node `source` makes to 127.0.0.1.

@@ -1,4 +1,4 @@
-"""The interfaces for link faults, the addresses of state machines, and intercepted requests.
+"""The interfaces for link faults, and for the addresses of state machines.
 
 A live run injects link faults with one of these fabrics:
 
@@ -12,18 +12,12 @@ The addresses of external programs depend on their hosts; see `ExternalNetwork`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from collections.abc import Mapping
+from typing import Protocol, runtime_checkable
 
-from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
-
-if TYPE_CHECKING:
-    from weaklink.apps.intercept.request_faults import InterceptionReport
-    from weaklink.apps.intercept.traffic import TrafficFlow
-    from weaklink.apps.services.stubs.calls import RunCertificate
 
 
 class NetworkFabric:
@@ -102,49 +96,4 @@ class StateMachineRouting(Protocol):
 
     async def detach(self, node: NodeId) -> None:
         """Disconnect a node that is down."""
-        ...
-
-
-class RequestInterception(Protocol):
-    """Parses the connections of external programs, to observe or disrupt single requests."""
-
-    def open(
-        self,
-        services: Mapping[NodeId, str],
-        on_report: Callable[[InterceptionReport], object],
-        *,
-        tracks_code: bool,
-    ) -> None:
-        """Create the `StepTracker` of all connections. This must precede the first of them.
-
-        If `tracks_code`, programs that can do so report their call sites and file operations.
-        """
-        ...
-
-    def terminate_tls(self, certificate: RunCertificate) -> None:
-        """Decrypt the TLS connections whose clients accept `certificate`."""
-        ...
-
-    def start_recording(self, rules: Sequence[RequestRule]) -> None:
-        """Start to report steps, and add `rules`. Earlier steps belong to the system's startup."""
-        ...
-
-    def take_trace(self) -> list[StepEvent]:
-        """Return every step since the previous call."""
-        ...
-
-    def hold_writes(self) -> None:
-        """Hold the next writes of all services briefly, and release them together."""
-        ...
-
-    def add_rule(self, rule: RequestRule) -> None:
-        """Apply a rule from now on."""
-        ...
-
-    def remove_rule(self, tag: str) -> dict[str, int]:
-        """End a rule's effects, and return the nonzero counts of "requests" and "connections"."""
-        ...
-
-    def list_undecoded_flows(self) -> list[TrafficFlow]:
-        """Return the traffic that no decoder has understood since `start_recording`."""
         ...

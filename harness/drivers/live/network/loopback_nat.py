@@ -54,7 +54,7 @@ def format_nat_table(
     """Return the nft script that redirects ports on 127.0.0.1 to the nodes in `port_map`.
 
     The script is for the network namespace that has `own_addresses`. With `hide_source`, incoming
-    connections appear to come from 127.0.0.1. TCP relays and stubs need the real source address.
+    connections appear to come from 127.0.0.1. TCP relays need the real source address.
     """
     own_set = f"{{ {', '.join(own_addresses)} }}"
     syn_match = "tcp flags & (syn | ack) == syn"

@@ -5,33 +5,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import struct
 import sys
-from collections.abc import Callable, Collection, Coroutine, Sequence
-from functools import partial
+from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from random import Random
-from typing import TYPE_CHECKING
+from typing import NamedTuple, Protocol
 
-from weaklink.apps.intercept.relay_interception import (
-    CHUNK_BYTES,
-    InjectedResetError,
-    InterceptedStream,
-    RelayInterception,
-    reset_connection,
-)
 from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 from weaklink.harness.drivers.live.port_reservation import PortPlaceholder
 from weaklink.harness.history.node_state import NodeId
 
-if TYPE_CHECKING:
-    from weaklink.apps.intercept.repetition import RequestCopy
-
 LISTEN_BACKLOG = 128
-# With the largest IP_MINTTL, Linux drops a connection's packets before TCP sees them.
-DROP_PACKETS_OPTION = (socket.IPPROTO_IP, 21, 255)
+CHUNK_BYTES = 1 << 16
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class InjectedResetError(ConnectionResetError):
+    """A fault resets the client's connection."""
 
 
 class AbandonedConnectionError(ConnectionError):
@@ -40,6 +34,31 @@ class AbandonedConnectionError(ConnectionError):
     def __init__(self, direction: RelayDirection) -> None:
         super().__init__()
         self.direction = direction
+
+
+class ChunkReader(Protocol):
+    """The data that one end of a connection sends."""
+
+    async def read(self, size: int, /) -> bytes:
+        """Return the next chunk, or b"" at the end of the stream, or raise OSError."""
+        ...
+
+
+class FilteredStreams(NamedTuple):
+    """What a relay forwards in each direction, and the `pumps` that it must run to get that."""
+
+    from_client: ChunkReader
+    from_server: ChunkReader
+    pumps: Sequence[Coroutine[None, None, None]] = ()
+
+
+class RelayedConnection(NamedTuple):
+    """A relay's connections to a client, and to the server at `target`."""
+
+    link: DirectedLink
+    target: Address
+    client: Streams
+    server: Streams
 
 
 class RelayDirection:
@@ -166,18 +185,13 @@ class TcpRelay:
 
 
 class RelayGroup:
-    """Forwards the connections of some relays. A subclass creates them, and can add link faults.
-
-    Attributes:
-        sources: The node on whose behalf a relay has connected, by the connection's local port.
-    """
+    """Forwards the connections of some relays. A subclass creates them, and can add faults."""
 
     def __init__(self, seed: str) -> None:
         self._rng = Random(seed)
         self._relays: list[TcpRelay] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        self.interception = RelayInterception(self._update_outages, self._drop_incoming_packets)
-        self.sources: dict[int, NodeId] = {}
+        self._connections: dict[asyncio.Task[None], RelayedConnection] = {}
         self.forwarded_chunks = 0
 
     async def close(self) -> None:
@@ -188,17 +202,19 @@ class RelayGroup:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def find_real_peer(self, peer: Address) -> Address:
-        """Return the address from which a program has connected, given a socket's `peer`."""
-        return peer
-
-    def _drop_incoming_packets(self, writer: asyncio.StreamWriter) -> None:
-        if sys.platform == "linux":
-            writer.get_extra_info("socket").setsockopt(*DROP_PACKETS_OPTION)
-
-    def _update_outages(self) -> None:
-        for relay in self._relays:
-            relay.set_outage(is_active=self.interception.is_refusing(relay.node))
+    def reset_connections(self, links: Collection[DirectedLink]) -> int:
+        """Reset both ends of the connections on these links, and return how many were open."""
+        count = 0
+        for task, connection in self._connections.items():
+            if connection.link not in links:
+                continue
+            ends = connection.client, connection.server
+            if not any(reader.at_eof() or writer.is_closing() for reader, writer in ends):
+                count += 1
+            for _, writer in ends:
+                reset_connection(writer)
+            task.cancel()
+        return count
 
     def _start_forwarding(self, link: DirectedLink, target: Address, sock: socket.socket) -> None:
         """Forward an accepted connection to `target` in a background task."""
@@ -210,40 +226,25 @@ class RelayGroup:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _start_copy(
-        self, link: DirectedLink, target: Address, copy: RequestCopy
-    ) -> Callable[[], object]:
-        return self._start_task(self._send_copy(link, target, copy)).cancel
-
-    async def _send_copy(self, link: DirectedLink, target: Address, copy: RequestCopy) -> None:
-        """Repeat a request on a new connection, and pass what the server answers to `copy`."""
-        with contextlib.suppress(OSError):
-            await self._wait_until_healed(link)
-            reader, writer = await self._connect(link, target)
-            with contextlib.closing(writer):
-                source, _ = link
-                local_port = writer.get_extra_info("sockname")[1]
-                self.sources[local_port] = source
-                writer.write(copy.on_connect())
-                while data := await reader.read(CHUNK_BYTES):
-                    _write_if_open(writer, copy.on_data(data) or b"")
-        copy.on_data(b"")
-
     async def _forward_connection(
         self, link: DirectedLink, target: Address, sock: socket.socket
     ) -> None:
         """Forward one connection to `target` until it is closed."""
+        task = asyncio.current_task()
+        assert task is not None
         with contextlib.suppress(OSError), sock:
             reader, writer = await asyncio.open_connection(sock=sock)
             try:
                 await self._wait_until_healed(link)
                 upstream_reader, upstream_writer = await self._connect(link, target)
-                self.sources[upstream_writer.get_extra_info("sockname")[1]] = link[0]
+                connection = RelayedConnection(
+                    link, target, (reader, writer), (upstream_reader, upstream_writer)
+                )
+                self._connections[task] = connection
                 try:
-                    await self._forward_streams(
-                        link, target, (reader, writer), (upstream_reader, upstream_writer)
-                    )
+                    await self._forward_streams(connection)
                 finally:
+                    del self._connections[task]
                     upstream_writer.transport.abort()
             except InjectedResetError:
                 reset_connection(writer)
@@ -254,51 +255,39 @@ class RelayGroup:
         """Connect to `target` on behalf of the link's source, or raise OSError."""
         return await asyncio.open_connection(*target)
 
-    async def _forward_streams(
-        self, link: DirectedLink, target: Address, client: Streams, server: Streams
-    ) -> None:
+    @contextlib.contextmanager
+    def _filter_streams(self, connection: RelayedConnection) -> Iterator[FilteredStreams]:
+        """Yield the data to forward on a connection. A subclass can observe or change it."""
+        client_reader, _ = connection.client
+        server_reader, _ = connection.server
+        yield FilteredStreams(client_reader, server_reader)
+
+    async def _forward_streams(self, connection: RelayedConnection) -> None:
         """Forward both directions of a connection, until both have ended or one fails."""
-        client_reader, client_writer = client
-        server_reader, server_writer = server
-        from_client: asyncio.StreamReader | InterceptedStream = client_reader
-        from_server: asyncio.StreamReader | InterceptedStream = server_reader
-        pumps = []
-        writers = client_writer, server_writer
-
-        send_copy = partial(self._start_copy, link, target)
-        connection = self.interception.create_connection(link, writers, self._rng.random, send_copy)
-        if connection:
-            pumps += [
-                connection.read(client_reader, is_from_client=True),
-                connection.read(server_reader, is_from_client=False),
-            ]
-            if peer := client_writer.get_extra_info("peername"):
-                connection.set_client_port(self.find_real_peer(peer)[1])
-            from_client = connection.to_server
-            from_server = connection.to_client
-
-        client_node, server_node = link
-        upstream = RelayDirection(link, client_writer, server_writer)
+        _, client_writer = connection.client
+        _, server_writer = connection.server
+        client_node, server_node = connection.link
+        upstream = RelayDirection(connection.link, client_writer, server_writer)
         downstream = RelayDirection((server_node, client_node), server_writer, client_writer)
-        pumps += [
-            self._forward_stream(upstream, from_client),
-            self._forward_stream(downstream, from_server),
-        ]
-        try:
-            await _run_until_failure(pumps)
-        except InjectedResetError:
-            raise
-        except AbandonedConnectionError as error:
-            await self._forward_reset(error.direction, is_lost=True)
-            raise
-        except OSError:
-            await self._forward_reset(upstream if client_writer.is_closing() else downstream)
-            raise
-        finally:
-            if connection:
-                connection.unregister()
 
-        for writer in writers:  # Send the data that is still buffered.
+        with self._filter_streams(connection) as streams:
+            pumps = [
+                *streams.pumps,
+                self._forward_stream(upstream, streams.from_client),
+                self._forward_stream(downstream, streams.from_server),
+            ]
+            try:
+                await _run_until_failure(pumps)
+            except InjectedResetError:
+                raise
+            except AbandonedConnectionError as error:
+                await self._forward_reset(error.direction, is_lost=True)
+                raise
+            except OSError:
+                await self._forward_reset(upstream if client_writer.is_closing() else downstream)
+                raise
+
+        for writer in (client_writer, server_writer):  # Send the data that is still buffered.
             writer.close()
             await writer.wait_closed()
 
@@ -308,9 +297,7 @@ class RelayGroup:
         await self._wait_while_half_open(direction, is_lost=is_lost)
         reset_connection(direction.receiver)
 
-    async def _forward_stream(
-        self, direction: RelayDirection, reader: asyncio.StreamReader | InterceptedStream
-    ) -> None:
+    async def _forward_stream(self, direction: RelayDirection, reader: ChunkReader) -> None:
         """Forward one direction of a connection in order, applying the link's faults."""
         link = direction.link
         writer = direction.receiver
@@ -321,9 +308,9 @@ class RelayGroup:
             deliver_at = max(deliver_at, loop.time() + self._sample_delay_s(link))
             self.forwarded_chunks += 1
             if deliver_at > loop.time():
-                loop.call_at(deliver_at, _write_if_open, writer, data)
+                loop.call_at(deliver_at, write_if_open, writer, data)
             else:
-                _write_if_open(writer, data)
+                write_if_open(writer, data)
                 await writer.drain()
         await asyncio.sleep(max(0.0, deliver_at - loop.time()))
         await self._wait_for_delivery(direction)
@@ -344,6 +331,15 @@ class RelayGroup:
         return 0.0
 
 
+def reset_connection(writer: asyncio.StreamWriter) -> None:
+    """Close a connection with a reset."""
+    if not writer.is_closing():
+        sock = writer.get_extra_info("socket")
+        with contextlib.suppress(OSError):  # On macOS, this fails after the peer's reset.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        writer.transport.abort()
+
+
 async def _run_until_failure(coroutines: Sequence[Coroutine[None, None, None]]) -> None:
     tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     try:
@@ -353,7 +349,7 @@ async def _run_until_failure(coroutines: Sequence[Coroutine[None, None, None]]) 
             task.cancel()
 
 
-def _write_if_open(writer: asyncio.StreamWriter, data: bytes) -> None:
+def write_if_open(writer: asyncio.StreamWriter, data: bytes) -> None:
     """Write `data`, unless the connection has closed, for example because a node was killed."""
     with contextlib.suppress(RuntimeError):  # Raised by uvloop for a closed transport.
         if not writer.transport.is_closing():

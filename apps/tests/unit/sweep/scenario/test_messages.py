@@ -5,16 +5,10 @@ from typing import Any
 import pytest
 
 from apps.tests.support.fakes.intercepted_connection import FakeConnection
-from weaklink.apps.intercept.steps import (
-    CLIENTS,
-    RequestRule,
-    Step,
-    StepEffect,
-    StepEvent,
-    StepKind,
-)
+from weaklink.apps.intercept.steps import RequestRule, Step, StepEffect, StepEvent, StepKind
 from weaklink.apps.sweep.scenario.messages import count_messages, find_outgoing_messages
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.contracts.nemesis import CLIENTS
 
 
 def make_event(

@@ -1,0 +1,36 @@
+"""Decide which runs need the cluster of an application.
+
+Every live run of external programs imports this module, so it imports the cluster lazily.
+"""
+
+from __future__ import annotations
+
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.nemesis import ConnectionFault, ResetConnections
+from weaklink.harness.drivers.live.cluster_selection import ClusterSelector
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+
+
+class ApplicationClusterSelector(ClusterSelector):
+    """Selects `ApplicationCluster`. The back ends of this package extend it in any case."""
+
+    def select_cluster_class(self, config: DriverConfig) -> type[ExternalCluster] | None:
+        if _needs_application_cluster(config):
+            from weaklink.apps.cluster.application import ApplicationCluster
+
+            return ApplicationCluster
+        return None
+
+
+def _needs_application_cluster(config: DriverConfig) -> bool:
+    if config.application or config.session or config.checkpoint_store:
+        return True
+    if config.records_steps:
+        return True
+    if isinstance(config.system, MultiServiceSystem) and config.system.stubs:
+        return True
+    if config.has_unplanned_faults:  # A test may ask for any fault.
+        return True
+    actions = config.nemesis.required_actions - {ResetConnections}
+    return any(issubclass(action, ConnectionFault) for action in actions)
