@@ -5,6 +5,17 @@ Every process of Weaklink loads this module, so it must import nothing.
 
 # Commands and the Python API
 
+COMMANDS = {
+    "init": "weaklink.apps.cli.definitions:init",
+    "sweep": "weaklink.apps.cli.definitions:sweep",
+}
+EXTENDED_COMMANDS = {
+    "accept": "weaklink.apps.cli.definitions:accept",
+    "doctor": "weaklink.apps.cli.definitions:doctor",
+    "replay": "weaklink.apps.cli.definitions:replay",
+}
+HELP_SECTIONS = {"applications": "weaklink.apps.cli.definitions:HELP_SECTION"}
+HOST_FEATURES = {"simulation": "weaklink.apps.requirements:NATIVE_SIMULATION"}
 PUBLIC_NAMES = {  # public_names.pyi repeats them for type checkers.
     "Indeterminate": "weaklink.apps.services.workload.users.api:Indeterminate",
     "Rejected": "weaklink.apps.services.workload.users.api:Rejected",

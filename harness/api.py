@@ -8,7 +8,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.plan.schema import Plan
@@ -78,7 +77,7 @@ def start(
         InfrastructureError: If the nodes cannot be started.
     """
     __tracebackhide__ = True
-    source = plan if isinstance(plan, Mapping) else _resolve_plan_file(plan)
+    source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
     return Cluster(*load_system(source, overrides), disk_faults=disk_faults)
 
 
@@ -87,7 +86,7 @@ def load_and_run_plan(
 ) -> tuple[RunResult, Plan]:
     """Load and run a plan, and return the result and the plan with the overrides applied."""
     built = load_built_plan(
-        plan if isinstance(plan, Mapping) else _resolve_plan_file(plan), overrides
+        plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan), overrides
     )
     loaded_plan = built.plan
     flags = plan_loader.PlanOverrides(set_options=overrides, results_dir=results_dir)
@@ -117,10 +116,3 @@ def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> Ru
         plan,
         RunOptions(results_dir=results_dir, started=started, command=command, replay_failure=True),
     )
-
-
-def _resolve_plan_file(plan: str | Path) -> Path:
-    files = plan_loader.find_plan_files(str(plan))
-    if len(files) > 1:
-        raise UserError(f"{plan}: expected one plan, found {len(files)}")
-    return files[0]

@@ -6,12 +6,13 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
+from weaklink.apps.cli.prompts import answer_or_prompt
 from weaklink.apps.compose.compose_plan import TRIAL_NOTICE, draft_compose_plan
 from weaklink.apps.scaffold.document import DOCUMENT_SUFFIXES
 from weaklink.apps.scaffold.starter_plan import StarterPlan, draft_command_plan, is_openapi_yaml
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.cli.terminal import answer_or_prompt, echo
+from weaklink.harness.cli.terminal import echo
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 
 

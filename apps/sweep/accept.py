@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from weaklink.apps.sweep.effects.records import EffectOutcome
 from weaklink.apps.sweep.result import STATE_FILE, SweepState, load_sweep_state
@@ -15,16 +14,13 @@ from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.runner.plans.plan_loader import find_plan_files
-from weaklink.harness.search.acceptance import AcceptedEntry, CampaignFailure
-from weaklink.harness.search.accepted_file import (
-    get_accepted_key,
-    get_accepted_path,
-    load_accepted,
-    save_accepted,
+from weaklink.harness.runner.plans.plan_loader import find_plan_file
+from weaklink.harness.search.accept import (
+    AcceptanceUpdate,
+    accept_campaign_failures,
+    load_last_campaign,
 )
-from weaklink.harness.store.acceptance_history import find_obsolete_reasons
-from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
+from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
 
 _OUTCOMES = ("failed", *map(str, EffectOutcome))
 
@@ -72,15 +68,6 @@ class FindingSelection(Struct, frozen=True):
         return selected
 
 
-class AcceptanceUpdate(Struct, frozen=True):
-    """The changes to the file at `path`. `remaining` describes the findings that are still new."""
-
-    path: Path
-    added: Sequence[AcceptedEntry | CampaignFailure]
-    removed: Sequence[AcceptedEntry | CampaignFailure]
-    remaining: Sequence[str]
-
-
 def update_accepted_file(
     name: str, results_dir: Path, reason: str | None, selection: FindingSelection
 ) -> AcceptanceUpdate:
@@ -92,82 +79,32 @@ def update_accepted_file(
     Raises:
         UserError: If `name` has not been searched, or the file or an argument is invalid.
     """
-    plan_file, *others = find_plan_files(name)
-    if others:
-        raise UserError(f"{name}: expected one plan, found {len(others) + 1}")
-
+    plan_file = find_plan_file(name)
     reason = (reason or "").strip()
     if selection.requests or selection.outcomes:
         if selection.signatures:
             raise UserError("--signature cannot be combined with a sweep's --request or --outcome")
         return _accept_sweep_findings(plan_file, results_dir, reason, selection)
 
-    path = get_accepted_path(plan_file)
-    key = get_accepted_key(plan_file)
-    all_tallies = load_tallies(results_dir).values()
-    tallies = [tally for tally in all_tallies if key in tally.unaccepted]
-    sweeps = {} if selection.signatures else _load_sweep_states(plan_file, results_dir)
-    if tallies:
-        session = group_into_sessions(tallies, [])[-1]
-        found = session.unaccepted[key]
-        obsolete = find_obsolete_reasons(group_into_sessions(all_tallies, []), key)
-        is_newer = all(file.lstat().st_mtime < session.ended.timestamp() for file in sweeps)
-        if not sweeps or ((found or obsolete) and is_newer):
-            return _accept_campaign_failures(path, found, obsolete, reason, selection.signatures)
-
-    if not sweeps:
-        searches = "chaos or fuzz" if selection.signatures else "sweep, chaos or fuzz"
-        raise UserError(
-            f"{results_dir} has no {searches} results for {plan_file}: run the search first, or "
-            "pass its --results-dir"
-        )
+    if selection.signatures or _is_campaign_preferred(plan_file, results_dir):
+        return accept_campaign_failures(plan_file, results_dir, reason, selection.signatures)
     return _accept_sweep_findings(plan_file, results_dir, reason, selection)
 
 
-def _accept_campaign_failures(
-    path: Path,
-    found: Collection[str],
-    obsolete: Mapping[str, str],
-    reason: str,
-    texts: Sequence[str],
-) -> AcceptanceUpdate:
-    """Add the signatures in `found` that contain one of the `texts`, or all if there are none.
-
-    The entries whose signature and reason are in `obsolete` are removed.
-    """
-    accepted = load_accepted(path)
-    entries = accepted.campaign_failures
-    removed = [entry for entry in entries if obsolete.get(entry.signature) == entry.reason]
-    kept = [entry for entry in entries if entry not in removed]
-    new = sorted(set(found) - {entry.signature for entry in kept})
-    for text in texts:
-        if not any(text in signature for signature in found):
-            raise UserError(
-                f"--signature {text}: no match among the new failures:{_format_list(new)}"
-            )
-
-    selected = new
-    if texts:
-        selected = [signature for signature in new if any(text in signature for text in texts)]
-    if removed and not reason:
-        selected = []
-    if selected and not reason:
-        raise UserError(f"--reason: say why these failures are acceptable:{_format_list(selected)}")
-    if returned := [signature for signature in selected if obsolete.get(signature) == reason]:
+def _is_campaign_preferred(plan_file: Path, results_dir: Path) -> bool:
+    campaign = load_last_campaign(plan_file, results_dir)
+    sweeps = _load_sweep_states(plan_file, results_dir)
+    if campaign is None and not sweeps:
         raise UserError(
-            "--reason: these failures are back after they were resolved, so they need a new "
-            f"reason:{_format_list(returned)}"
+            f"{results_dir} has no sweep, chaos or fuzz results for {plan_file}: run the search "
+            "first, or pass its --results-dir"
         )
-
-    added = [CampaignFailure(signature=signature, reason=reason) for signature in selected]
-    if added or removed:
-        save_accepted(path, replace(accepted, campaign_failures=(*kept, *added)))
-    remaining = [signature for signature in new if signature not in selected]
-    return AcceptanceUpdate(path, added, removed, remaining)
-
-
-def _format_list(signatures: Sequence[str]) -> str:
-    return "".join(f"\n  {signature}" for signature in signatures) or " there are none"
+    if campaign is None:
+        return False
+    if not sweeps:
+        return True
+    is_newer = all(file.lstat().st_mtime < campaign.ended.timestamp() for file in sweeps)
+    return is_newer and bool(campaign.found or campaign.obsolete)
 
 
 def _accept_sweep_findings(

@@ -8,7 +8,7 @@ from typing import Any
 
 from docs.site.markdown import format_table
 from weaklink.harness.cli.app import app
-from weaklink.harness.cli.help_format import COMMAND_SECTIONS
+from weaklink.harness.cli.help_format import list_help_sections
 
 _GLOBAL_OPTIONS_NOTE = "These options precede the command's name. `-q` and `-v` may also follow it."
 
@@ -16,8 +16,10 @@ _GLOBAL_OPTIONS_NOTE = "These options precede the command's name. `-q` and `-v` 
 def format_cli_reference() -> str:
     """Return Markdown that describes every command, in the order of `weaklink --help`."""
     blocks = []
-    for title, names in COMMAND_SECTIONS.items():
+    for title, names, advice in list_help_sections():
         blocks.append(f"## {title}")
+        if advice:
+            blocks.append(advice)
         for name in names:
             blocks += _format_command(f"weaklink {name}", app.commands[name])
     blocks += ["## Global options", _GLOBAL_OPTIONS_NOTE, _format_parameters(app.params)]

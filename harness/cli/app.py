@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import click
 
-from weaklink.harness.cli.definitions import inspecting, maelstrom, running, searching, setting_up
+from weaklink.harness.base.extensions import ExtensionPoint
+from weaklink.harness.base.plugins import LazyRegistry
 from weaklink.harness.cli.definitions.shared import CONTEXT_SETTINGS
 from weaklink.harness.cli.global_options import (
     completion_option,
@@ -14,33 +15,36 @@ from weaklink.harness.cli.global_options import (
 )
 from weaklink.harness.cli.help_format import SectionedGroup
 
-# `COMMAND_SECTIONS` in help_format.py says where each command appears in `--help`.
-COMMANDS = (
-    maelstrom.maelstrom_app,
-    running.run,
-    searching.chaos,
-    searching.fuzz,
-    searching.sweep,
-    searching.accept,
-    inspecting.check,
-    inspecting.report,
-    inspecting.merge,
-    inspecting.github,
-    setting_up.validate,
-    setting_up.schema,
-    searching.shrink,
-    running.replay,
-    setting_up.init,
-    running.demo,
-    running.shell,
-    setting_up.doctor,
-    inspecting.list_command,
+# help_format.py says where each command appears in `--help`.
+COMMANDS = ExtensionPoint[click.Command](
+    "COMMANDS",
+    {
+        "accept": "weaklink.harness.cli.definitions.searching:accept",
+        "chaos": "weaklink.harness.cli.definitions.searching:chaos",
+        "check": "weaklink.harness.cli.definitions.inspecting:check",
+        "demo": "weaklink.harness.cli.definitions.running:demo",
+        "doctor": "weaklink.harness.cli.definitions.setting_up:doctor",
+        "fuzz": "weaklink.harness.cli.definitions.searching:fuzz",
+        "github": "weaklink.harness.cli.definitions.inspecting:github",
+        "list": "weaklink.harness.cli.definitions.inspecting:list_command",
+        "maelstrom": "weaklink.harness.cli.definitions.maelstrom:maelstrom_app",
+        "merge": "weaklink.harness.cli.definitions.inspecting:merge",
+        "replay": "weaklink.harness.cli.definitions.running:replay",
+        "report": "weaklink.harness.cli.definitions.inspecting:report",
+        "run": "weaklink.harness.cli.definitions.running:run",
+        "schema": "weaklink.harness.cli.definitions.setting_up:schema",
+        "shell": "weaklink.harness.cli.definitions.running:shell",
+        "shrink": "weaklink.harness.cli.definitions.searching:shrink",
+        "validate": "weaklink.harness.cli.definitions.setting_up:validate",
+    },
 )
+# The commands to which an optional package adds options, with `extend_command`.
+EXTENDED_COMMANDS = ExtensionPoint[click.Command]("EXTENDED_COMMANDS")
 
 
 @click.group(
     "weaklink",
-    commands=COMMANDS,
+    commands=LazyRegistry({**COMMANDS.import_paths, **EXTENDED_COMMANDS.import_paths}),
     cls=SectionedGroup,
     epilog="Run `weaklink COMMAND --help` for a command's options and examples.",
     context_settings=CONTEXT_SETTINGS,
@@ -50,4 +54,11 @@ COMMANDS = (
 @quiet_option
 @verbose_option
 def app() -> None:
-    """Test distributed systems: inject faults, record a history, and check it for anomalies."""
+    """Test distributed systems: inject faults, record a history, and check it for anomalies.
+
+    \b
+    Start here:
+      weaklink list             See the named test plans.
+      weaklink run demo-craq    Run one, and check its history.
+      weaklink report --open    Open the report, with a graph of each anomaly.
+    """  # noqa: D301 (Click does not wrap a paragraph that follows a backspace.)

@@ -4,21 +4,38 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.cli.old_names import explain_old_name
 
-YAML_SUFFIXES = (".yaml", ".yml")
-# Section title -> command names, in the order of `weaklink --help`.
-COMMAND_SECTIONS = {
-    "Run": ("run", "demo", "replay", "shell", "maelstrom"),
-    "Search": ("sweep", "accept", "fuzz", "chaos", "shrink"),
-    "Inspect": ("check", "report", "merge", "github", "list"),
-    "Set up": ("init", "validate", "schema", "doctor"),
-}
+
+class HelpSection(NamedTuple):
+    """A section of `weaklink --help`. `advice` says when to use which of its commands."""
+
+    title: str
+    commands: tuple[str, ...]
+    advice: str = ""
+
+
+_SECTIONS = (
+    HelpSection("Run named plans", ("list", "run", "replay", "validate", "schema")),
+    HelpSection(
+        "Search for bugs every night",
+        ("chaos", "fuzz", "shrink", "accept", "merge", "github"),
+        "Use `chaos` to repeat the faults that you wrote, and `fuzz` to try others.",
+    ),
+    HelpSection("Check histories and graph anomalies", ("report", "check")),
+    HelpSection("Test real databases and programs", ("demo", "doctor", "shell", "maelstrom")),
+)
+
+
+def list_help_sections() -> list[HelpSection]:
+    """Return the sections of `weaklink --help`. Those of optional packages come last."""
+    return [*_SECTIONS, *ExtensionPoint[HelpSection]("HELP_SECTIONS").values()]
 
 
 class DescribedArgument(click.Argument):
@@ -48,10 +65,16 @@ class SectionedGroup(click.Group):
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         """Write the list of subcommands in `--help`, grouped into titled sections."""
-        sections = COMMAND_SECTIONS if ctx.parent is None else {"Commands": tuple(self.commands)}
+        if ctx.parent is None:
+            sections = list_help_sections()
+        else:
+            sections = [HelpSection("Commands", tuple(self.commands))]
         width = max(map(len, self.commands))
-        for title, names in sections.items():
+        for title, names, advice in sections:
             with formatter.section(title):
+                if advice:
+                    formatter.write_text(advice)
+                    formatter.write_paragraph()
                 formatter.write_dl(
                     [(name.ljust(width), _get_summary(self.commands[name])) for name in names]
                 )
@@ -99,24 +122,6 @@ class CommandWithExamples(click.Command):
         with formatter.section("Examples"):
             for example in self.examples:
                 formatter.write(f"  {example}\n")
-
-
-class CommandWithProgram(CommandWithExamples):
-    """Ends its options at the first argument, which starts a program's command line.
-
-    If that argument is a YAML file instead of a program, options may also follow it.
-    """
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse the command line in the way that its first argument calls for."""
-        ctx.allow_interspersed_args = False
-        ctx.ignore_unknown_options = True
-        values, _, _ = self.make_parser(ctx).parse_args(list(args))
-        words = values.get(self.arguments[0].name)
-        if isinstance(words, tuple) and words and words[0].endswith(YAML_SUFFIXES):
-            ctx.allow_interspersed_args = True
-            ctx.ignore_unknown_options = False
-        return super().parse_args(ctx, args)
 
 
 def _get_summary(command: Any) -> str:

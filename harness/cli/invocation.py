@@ -30,16 +30,7 @@ from weaklink.harness.cli.old_names import explain_old_name
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # The commands whose speed depends on the checker's kernels.
-CHECKING_COMMANDS = (
-    "chaos",
-    "check",
-    "demo",
-    "fuzz",
-    "maelstrom",
-    "run",
-    "shrink",
-    "sweep",
-)
+CHECKING_COMMANDS = ("chaos", "check", "demo", "fuzz", "maelstrom", "run", "shrink")
 
 
 def run_app(command: click.Command, program_name: str, arguments: Sequence[str] | None) -> int:
@@ -126,7 +117,7 @@ def _parse_and_invoke(command: click.Command, program_name: str, argv: list[str]
             result = command.invoke(context)
     sys.stdout.flush()
     if context.invoked_subcommand in CHECKING_COMMANDS:
-        _note_uncompiled_kernels()
+        note_uncompiled_kernels()
     return result if isinstance(result, int) else 0
 
 
@@ -171,7 +162,7 @@ def _check_stdio_and_cwd() -> None:
         raise UserError("the working directory no longer exists: change to another one") from None
 
 
-def _note_uncompiled_kernels() -> None:
+def note_uncompiled_kernels() -> None:
     """Tell the user if the checker runs as plain Python, unless the user has asked for that."""
     from weaklink.harness.base import kernels
 

@@ -12,8 +12,23 @@ from collections.abc import Sequence
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.interpreter import tune_interpreter
 
-# These commands may simulate the user's code, which requires a fixed hash seed.
-SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "shrink", "replay", "sweep"})
+# Any other command may simulate the user's code, which requires a fixed hash seed.
+NON_SIMULATING_COMMANDS = frozenset(
+    {
+        "accept",
+        "check",
+        "demo",
+        "doctor",
+        "github",
+        "list",
+        "maelstrom",
+        "merge",
+        "report",
+        "schema",
+        "shell",
+        "validate",
+    }
+)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -24,7 +39,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """
     if arguments is None:
         name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
-        if name in SIMULATING_COMMANDS:
+        if name and name not in NON_SIMULATING_COMMANDS:
             hash_seed.reexec_with_fixed_hash_seed()
         tune_interpreter()
     from weaklink.harness.cli.app import app

@@ -8,7 +8,7 @@ import os
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from types import ModuleType
 from typing import Any, TextIO
 
@@ -57,19 +57,6 @@ def echo_progress(text: str, *, err: bool = False) -> None:
     """Print a progress message, unless -q was given."""
     if not is_quiet():
         echo(text, err=err)
-
-
-def answer_or_prompt(answer: str) -> str | Callable[[str, Sequence[str]], str]:
-    """Return the value of `--entry`, or else, on a terminal, a function that asks for it."""
-
-    def ask(question: str, choices: Sequence[str]) -> str:
-        lines = (f"  {number}. {choice}" for number, choice in enumerate(choices, 1))
-        echo("\n".join([question, *lines]), err=True)
-        number: int = click.prompt("Number", type=click.IntRange(1, len(choices)), err=True)
-        echo(f"To skip this question, add --entry {choices[number - 1]}", err=True)
-        return choices[number - 1]
-
-    return ask if not answer and sys.stdin.isatty() and sys.stderr.isatty() else answer
 
 
 def echo_json(value: Any) -> None:

@@ -26,7 +26,7 @@ from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespa
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.publishing.reports import refresh_index, write_reports
-from weaklink.harness.runner.reproduction.replay import compare_histories, prepare_replay
+from weaklink.harness.runner.reproduction.replay import ReplaySetup, compare_histories
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
@@ -174,15 +174,11 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
         summary.print_run_summary(outcome, plan, more_follows=more_follows)
 
 
-def replay_run(
-    name: str, results_dir: Path | None, debug_node: str = "", debug_time: str = "0s"
-) -> int:
+def replay_run(replay: ReplaySetup) -> int:
     """Run the plan of a saved run once more, and return the exit code.
 
-    A simulated run must reproduce its history; otherwise the exit code is at least 1. The
-    arguments are those of `prepare_replay`.
+    A simulated run must reproduce its history; otherwise the exit code is at least 1.
     """
-    replay = prepare_replay(name, results_dir, debug_node, debug_time)
     plan = replay.plan
     overrides = replay.overrides
     try:

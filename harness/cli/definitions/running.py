@@ -29,7 +29,7 @@ from weaklink.harness.cli.reported_command import ReportedCommand
 
 @define_command(
     "weaklink run demo-craq",
-    "weaklink run shop.yaml --smoke",
+    "weaklink run my-store.yaml --smoke",
     "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
     cls=ReportedCommand,
 )
@@ -144,7 +144,7 @@ def demo(name: str, results_dir: Path) -> int:
     return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
 
 
-@define_command("weaklink replay latest", "weaklink replay latest --debug n1 --at 9.1s")
+@define_command("weaklink replay latest")
 @run_argument
 @click.option(
     "--results-dir",
@@ -153,20 +153,15 @@ def demo(name: str, results_dir: Path) -> int:
     help="Directory for the new run. Default: the results directory that contains the "
     "original run, or else `results`.",
 )
-@click.option(
-    "--debug", default="", metavar="NODE", help="Stop this node's program in the pdb debugger."
-)
-@click.option(
-    "--at", default="0s", metavar="TIME", help="Time at which --debug stops, such as 9.1s."
-)
-def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
+def replay(run: str, results_dir: Path | None) -> int:
     """Repeat a saved run with the same plan and seed.
 
     A simulated run is deterministic, so its replay must produce the same history.
     """
     from weaklink.harness.cli.commands import run as commands
+    from weaklink.harness.runner.reproduction.replay import prepare_replay
 
-    return commands.replay_run(run, results_dir, debug, at)
+    return commands.replay_run(prepare_replay(run, results_dir))
 
 
 @define_command("weaklink shell raft --nodes 5", "weaklink shell zookeeper --listen")

@@ -12,7 +12,6 @@ from weaklink.harness.cli.definitions.shared import (
     dask_scheduler_option,
     define_command,
     driver_option,
-    entry_option,
     hosts_option,
     jobs_option,
     junit_xml_option,
@@ -21,7 +20,6 @@ from weaklink.harness.cli.definitions.shared import (
     random_seed_option,
     results_dir_option,
     run_argument,
-    seed_option,
     set_option,
     shard_option,
     time_limit_option,
@@ -31,200 +29,10 @@ from weaklink.harness.cli.reported_command import ReportedCommand
 
 
 @define_command(
-    "weaklink sweep compose.yaml -- pytest tests/e2e/test_checkout.py",
-    "weaklink sweep compose.yaml --interactive",
-    "weaklink sweep shop.yaml --driver sim --depth 2 --resume",
-    "weaklink sweep shop.yaml --service worker --effect 429 --fail-fast",
-    cls=ReportedCommand,
-)
-@argument(
-    "plan",
-    metavar="FILE",
-    help="A Compose file, a plan file or a plan name.",
-    shell_complete=complete_plan,
-)
-@argument(
-    "command",
-    nargs=-1,
-    metavar="[-- COMMAND...]",
-    help="A command that sends HTTP requests to $BASE_URL, such as an end-to-end test. It "
-    "replaces the plan's workload. In its arguments, {api} is the URL of the service api.",
-)
-@click.option(
-    "--interactive",
-    is_flag=True,
-    help="Instead of running a command, print a URL, and sweep what you do there in a browser.",
-)
-@click.option(
-    "--thorough", is_flag=True, help="Try each kind of fault at each step. This takes much longer."
-)
-@click.option(
-    "--depth",
-    type=click.IntRange(1, 2),
-    default=1,
-    metavar="1|2",
-    help="With 2, be thorough, hold requests to find races, and add second faults.",
-)
-@click.option("--max-time", default="1h", metavar="DURATION", help="Stop after this time.")
-@click.option(
-    "--resume", is_flag=True, help="Skip the faults that the last sweep of the plan tried."
-)
-@click.option("--list", "list_only", is_flag=True, help="Print the cases without running them.")
-@click.option(
-    "--request",
-    multiple=True,
-    metavar="TEXT",
-    help="Try only the client requests whose label contains this text. Repeatable.",
-)
-@click.option(
-    "--service",
-    multiple=True,
-    metavar="NAME",
-    help="Try only the steps of this service. Repeatable.",
-)
-@click.option(
-    "--step",
-    multiple=True,
-    metavar="TEXT",
-    help="Try only the steps whose label or line of code contains this text. Repeatable.",
-)
-@click.option(
-    "--effect",
-    multiple=True,
-    metavar="NAME",
-    help="Try only this effect or error, such as crash-after or 429. Repeatable.",
-)
-@click.option(
-    "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
-)
-@click.option(
-    "--case", multiple=True, metavar="KEY", help="Try only this case, as a finding's command does."
-)
-@click.option(
-    "--ignore",
-    multiple=True,
-    metavar="PATTERN",
-    help="Add a table, or 'SERVICE.*', to the plan's observe.ignore. Repeatable.",
-)
-@click.option(
-    "--strict-coverage", is_flag=True, help="Make a gap of all that is listed as not tested."
-)
-@click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
-@click.option(
-    "--isolated", is_flag=True, help="Use no checkpoints: start a new system for each case."
-)
-@entry_option
-@time_limit_option
-@driver_option
-@seed_option
-@set_option
-@accept_gap_option
-@click.option(
-    "--jobs",
-    type=click.IntRange(min=1),
-    metavar="INTEGER",
-    help="Number of parallel clusters. Default: as many as the CPUs and the memory allow.",
-)
-@shard_option
-@dask_scheduler_option
-@results_dir_option
-@junit_xml_option
-def sweep(
-    plan: str,
-    command: tuple[str, ...],
-    interactive: bool,
-    thorough: bool,
-    strict_coverage: bool,
-    depth: int,
-    max_time: str,
-    resume: bool,
-    list_only: bool,
-    request: tuple[str, ...],
-    service: tuple[str, ...],
-    step: tuple[str, ...],
-    effect: tuple[str, ...],
-    skip_effect: tuple[str, ...],
-    case: tuple[str, ...],
-    ignore: tuple[str, ...],
-    fail_fast: bool,
-    isolated: bool,
-    entry: str,
-    time_limit: str | None,
-    driver: str | None,
-    seed: int | None,
-    set_: tuple[str, ...],
-    accept_gap: tuple[str, ...],
-    jobs: int | None,
-    shard: str,
-    dask_scheduler: str,
-    results_dir: Path,
-    junit_xml: Path | None,
-) -> int:
-    """Inject faults at each commit point of an application.
-
-    The scenario runs once, and the system is saved before each request that may write. Each case
-    restores it, sends that request again with one fault, and compares the effects on the databases
-    and stubs. The plan's properties are checked, and its faults are ignored.
-    """
-    from weaklink.apps.cli.sweep import run_sweep
-    from weaklink.apps.sweep.options import SweepOptions
-    from weaklink.apps.sweep.selection import CaseSelection
-    from weaklink.harness.base.durations import parse_duration_option
-    from weaklink.harness.cli.terminal import answer_or_prompt
-    from weaklink.harness.runner.executors.execution import ExecutorConfig
-    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-    from weaklink.harness.search.campaign import CampaignOptions
-
-    options = CampaignOptions(
-        PlanOverrides(
-            driver,
-            seed,
-            time_limit,
-            set_options=set_,
-            results_dir=results_dir,
-            accept_gaps=accept_gap,
-        ),
-        parse_duration_option("--max-time", max_time),
-        ExecutorConfig(jobs, shard, dask_scheduler),
-        junit_xml,
-    )
-    selection = CaseSelection(service, step, effect, skip_effect, request, case)
-    sweep_options = SweepOptions(
-        depth,
-        selection,
-        resume,
-        list_only,
-        fail_fast,
-        command,
-        isolated,
-        answer_or_prompt(entry),
-        ignore,
-        is_thorough=thorough,
-        has_strict_coverage=strict_coverage,
-        is_interactive=interactive,
-    )
-    return run_sweep(plan, options, sweep_options)
-
-
-@define_command(
-    'weaklink accept compose.yaml --outcome leftovers --reason "A nightly job deletes them"',
-    'weaklink accept shop.yaml --request "POST /orders" --reason "Issue 481"',
     'weaklink accept plans/my-store.yaml --signature element-lost --reason "Issue 7"',
 )
-@argument("plan", metavar="FILE", help="The Compose file or plan that was searched.")
+@argument("plan", metavar="FILE", help="The plan that was searched.")
 @click.option("--reason", metavar="TEXT", help="Why the findings are acceptable.")
-@click.option(
-    "--request",
-    multiple=True,
-    metavar="TEXT",
-    help="Accept only the request with this label, or else those that contain it. Repeatable.",
-)
-@click.option(
-    "--outcome",
-    multiple=True,
-    metavar="NAME",
-    help="Accept only this outcome, such as leftovers, or failed for a check. Repeatable.",
-)
 @click.option(
     "--signature",
     multiple=True,
@@ -232,24 +40,19 @@ def sweep(
     help="Accept only the failures of chaos or fuzz whose signature contains this. Repeatable.",
 )
 @results_dir_option
-def accept(
-    plan: str,
-    reason: str | None,
-    request: tuple[str, ...],
-    outcome: tuple[str, ...],
-    signature: tuple[str, ...],
-    results_dir: Path,
-) -> int:
+def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_dir: Path) -> int:
     """Accept findings of the last search, so that only new ones fail.
 
-    This applies to `sweep`, `chaos` and `fuzz`. For shop.yaml, the findings are saved in
-    shop.accepted.yaml, which you should commit. Entries that have become obsolete are removed.
+    This applies to `chaos` and `fuzz`. For store.yaml, the findings are saved in
+    store.accepted.yaml, which you should commit. Entries that have become obsolete are removed.
     Without --reason, nothing is added.
     """
-    from weaklink.apps.sweep.accept import FindingSelection
-    from weaklink.harness.cli.commands.accept import accept_findings
+    from weaklink.harness.cli.commands.accept import print_update
+    from weaklink.harness.runner.plans.plan_loader import find_plan_file
+    from weaklink.harness.search.accept import accept_campaign_failures
 
-    return accept_findings(plan, results_dir, reason, FindingSelection(request, outcome, signature))
+    print_update(accept_campaign_failures(find_plan_file(plan), results_dir, reason, signature))
+    return 0
 
 
 @define_command(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,28 @@ def define_command(
             if isinstance(param, click.Option):
                 param.show_default = param.default != ""
         return verbose_option(quiet_option(command))
+
+    return decorate
+
+
+def extend_command(
+    base: click.Command, *examples: str
+) -> Callable[[Callable[..., int]], click.Command]:
+    """Return a decorator that creates a version of `base` with more options.
+
+    The decorated function runs instead of `base`'s, and receives the parameters of both. Its
+    docstring and the `examples` are appended to the help.
+    """
+
+    def decorate(function: Callable[..., int]) -> click.Command:
+        return define_command(
+            *(base.epilog or "").splitlines(),
+            *examples,
+            name=base.name,
+            cls=type(base),
+            params=[param for param in base.params if param.expose_value],  # Not -q and -v.
+            help=f"{inspect.cleandoc(base.help or '')}\n\n{inspect.getdoc(function)}",
+        )(function)
 
     return decorate
 
@@ -136,10 +159,4 @@ dask_scheduler_option = click.option(
 )
 junit_xml_option = click.option(
     "--junit-xml", type=Path, metavar="FILE", help="Write a JUnit XML report to this file."
-)
-entry_option = click.option(
-    "--entry",
-    default="",
-    metavar="SERVICE[:PORT]",
-    help="The service of a Compose file that receives the requests, if several could.",
 )

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.install_hints import (
     NEEDS_LINUX,
     NETEM_HINT,
@@ -87,13 +88,6 @@ DATABASES_GROUP = "Real databases"
 
 HOST_FEATURES = (
     HostFeature(DRIVERS_GROUP, "driver: sim", controller_only=True),
-    HostFeature(
-        DRIVERS_GROUP,
-        "simulated C code and databases",
-        (SHIMS,),
-        controller_only=True,
-        fallback="only the Python code of a program is simulated; databases need --driver live",
-    ),
     HostFeature(DRIVERS_GROUP, "driver: live, hosts: local", controller_only=True),
     HostFeature(
         DRIVERS_GROUP,
@@ -168,15 +162,7 @@ HOST_FEATURES = (
     ),
 )
 
-CONTAINERS_GROUP = "Containers"
-# The name of each row, and its probe. A probe's detail says how to fix a failure.
-CONTAINER_FEATURES = {
-    "system: compose (kill, pause, partitions)": "containers",
-    "packet loss (containers)": "container-loss",
-    "packet delay (containers)": "container-delay",
-    "request-level faults (containers)": "container-redirects",
-    "full disk (containers)": "container-full-disk",
-}
+ADDITIONAL_FEATURES = ExtensionPoint[HostFeature]("HOST_FEATURES")
 
 DATABASE_PROGRAMS: Mapping[str, tuple[Prerequisite, ...]] = {
     "zookeeper-server": (
@@ -222,9 +208,11 @@ def evaluate_features(probes: ProbeResults, *, is_controller: bool = True) -> li
 
     `is_controller` is true for the machine that runs Weaklink, which alone needs client libraries.
     """
+    features = [*HOST_FEATURES, *ADDITIONAL_FEATURES.values()]
+    features.sort(key=lambda feature: feature.group)
     statuses = [
         _evaluate_feature(feature, probes, () if is_controller else feature.remote_prerequisites)
-        for feature in HOST_FEATURES
+        for feature in features
         if is_controller or not feature.controller_only
     ]
     for name, prerequisites in DATABASE_PROGRAMS.items():
@@ -233,17 +221,6 @@ def evaluate_features(probes: ProbeResults, *, is_controller: bool = True) -> li
         feature = HostFeature(DATABASES_GROUP, f"system: {name}", (*prerequisites, *library, *user))
         statuses.append(_evaluate_feature(feature, probes))
     return statuses
-
-
-def evaluate_containers(probes: ProbeResults) -> list[FeatureStatus]:
-    """Return which faults work in containers. Without an engine, one status gives the reason."""
-    return [
-        FeatureStatus(
-            CONTAINERS_GROUP, name, _is_present(probe, probes), _probe_detail(probe, probes)
-        )
-        for name, probe in CONTAINER_FEATURES.items()
-        if probe in probes
-    ]
 
 
 def _evaluate_feature(

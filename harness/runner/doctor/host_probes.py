@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
-from weaklink.apps.compose.containers import leftovers
-from weaklink.apps.compose.containers.capabilities import probe_containers
+from msgspec import Struct
+
 from weaklink.harness.base import kernels
-from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
@@ -25,35 +24,32 @@ PROBE_NODE = "n1"
 PROBE_SYSTEM = "toy"
 
 
-def examine_host(host: str, ssh_options: SshOptions) -> tuple[ProbeResults, list[FeatureStatus]]:
-    """Probe LOCAL_HOST or an SSH address, and return the results and the status of each feature.
+class HostReport(Struct, frozen=True):
+    """What `weaklink doctor` has found on one host. `--json` prints these fields."""
+
+    host: str
+    features: list[FeatureStatus]
+    probes: ProbeResults
+
+    def __str__(self) -> str:
+        return host_capabilities.format_feature_table(self.host, self.probes, self.features)
+
+
+def examine_host(host: str, ssh_options: SshOptions) -> HostReport:
+    """Probe LOCAL_HOST or an SSH address, and determine the status of each feature.
 
     Raises:
         InfrastructureError: If the host is unusable.
         UserError: If the address is invalid.
     """
-    with ScratchDirectory() as scratch_dir, temporary_event_loop() as loop:
-        if host != LOCAL_HOST:
+    if host == LOCAL_HOST:
+        probes: ProbeResults = probe_host()
+        features = [*host_capabilities.evaluate_features(probes), _describe_kernels()]
+    else:
+        with ScratchDirectory() as scratch_dir, temporary_event_loop() as loop:
             probes = loop.run_until_complete(_probe_over_ssh(host, ssh_options, scratch_dir))
-            return probes, host_capabilities.evaluate_features(probes, is_controller=False)
-        probes = probe_host() | loop.run_until_complete(probe_containers(scratch_dir))
-    features = host_capabilities.evaluate_features(probes)
-    return probes, [*features, *host_capabilities.evaluate_containers(probes), _describe_kernels()]
-
-
-def list_leftovers() -> list[leftovers.DeadProject]:
-    """Return what dead runs have left on the engine. `examine_host` reports an unusable engine."""
-    try:
-        return leftovers.find_dead_projects()
-    except InfrastructureError:
-        return []
-
-
-def remove_dead_projects() -> Iterator[leftovers.DeadProject]:
-    """Remove what dead runs have left, and yield each project. Raises InfrastructureError."""
-    for project in leftovers.find_dead_projects():
-        leftovers.remove_dead_project(project)
-        yield project
+        features = host_capabilities.evaluate_features(probes, is_controller=False)
+    return HostReport(host, features, probes)
 
 
 def _describe_kernels() -> FeatureStatus:

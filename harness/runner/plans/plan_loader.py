@@ -200,6 +200,14 @@ def omit_accepted_files(names: Sequence[str]) -> Sequence[str]:
     return [name for name in names if not name.endswith(ACCEPTED_SUFFIX)] or names
 
 
+def find_plan_file(name: str | Path) -> Path:
+    """Return the only plan file that a name or a path refers to, or raise UserError."""
+    files = find_plan_files(str(name))
+    if len(files) > 1:
+        raise UserError(f"{name}: expected one plan, found {len(files)}")
+    return files[0]
+
+
 def find_plan_files(name: str) -> list[Path]:
     """Return the plan files that a command-line argument refers to.
 

@@ -3,23 +3,16 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from weaklink.harness.base.durations import Nanos, parse_duration_flag
-from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_saved_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_info import driver_kind
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
 from weaklink.harness.store.replay_result import find_first_difference
@@ -40,25 +33,19 @@ class ReplaySetup(Struct, frozen=True):
     command: str
 
 
-def prepare_replay(
-    name: str, results_dir: Path | None, debug_node: str, debug_time: str
-) -> ReplaySetup:
+def prepare_replay(name: str, results_dir: Path | None) -> ReplaySetup:
     """Load the plan of a saved run.
 
     Args:
         name: A run directory, or a name such as "latest".
         results_dir: Where to save the new run. None selects the original's results directory.
-        debug_node: The node whose program stops in the debugger, or "".
-        debug_time: The simulated time at which it stops, such as "9.1s".
 
     Raises:
-        UserError: If there is no such run, or it cannot be debugged.
+        UserError: If there is no such run.
     """
     run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
     require_current_format(run_dir)
     plan = load_saved_plan(run_dir / "plan.yaml", ["test_count=1"]).plan
-    if debug_node:
-        plan = replace(plan, debug=_parse_breakpoint(plan, debug_node, debug_time))
     overrides = PlanOverrides(
         results_dir=results_dir or plan_loader.find_results_directory(run_dir)
     )
@@ -66,32 +53,6 @@ def prepare_replay(
     if results_dir is not None:
         command += f" --results-dir {shlex.quote(str(results_dir))}"
     return ReplaySetup(run_dir, plan, overrides, command)
-
-
-def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos]:
-    """Parse the flags `--debug NODE` and `--at TIME` of `weaklink replay`.
-
-    Return the node to stop in the debugger, and the simulated time at which to stop it.
-
-    Raises:
-        UserError: If a flag is invalid or the run cannot be debugged.
-    """
-    if not plan.driver.deterministic:
-        raise UserError("--debug: only simulated runs can be debugged, and this run is live")
-    if not driver_kind(plan).capabilities.supports_debugger:
-        raise UserError(
-            f"--debug: only external programs can be debugged, and {plan.system.name} has no "
-            "processes"
-        )
-    nodes = all_node_ids(ResolvedPlan(plan).system)
-    if node not in nodes:
-        raise UserError(f"--debug: unknown node {node!r}; {suggest_spelling(node, list(nodes))}")
-    if not sys.stdin.isatty():
-        raise UserError("--debug: standard input must be a terminal")
-    try:
-        return node, parse_duration_flag(time_text)
-    except ValueError as error:
-        raise UserError(f"--at: {error}") from None
 
 
 def compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 from bench.bugs import __main__ as bugs
 from bench.papers import __main__ as papers
 from weaklink.harness.cli.app import app
-from weaklink.harness.cli.help_format import COMMAND_SECTIONS
+from weaklink.harness.cli.help_format import list_help_sections
 from weaklink.harness.cli.main import main
 
 pytestmark = pytest.mark.quick
@@ -32,8 +33,15 @@ COMMANDS = dict(walk_commands("weaklink", ROOT_COMMAND)) | {
 
 
 def test_every_command_is_in_one_section() -> None:
-    listed = [name for names in COMMAND_SECTIONS.values() for name in names]
+    listed = [name for section in list_help_sections() for name in section.commands]
     assert sorted(listed) == sorted(ROOT_COMMAND.commands)
+
+
+def test_commands_to_start_with_parse() -> None:
+    examples = re.findall(r"^ +weaklink (.+?)  ", ROOT_COMMAND.help, re.MULTILINE)
+    assert examples
+    for name, *arguments in map(shlex.split, examples):
+        ROOT_COMMAND.commands[name].make_context(name, arguments)
 
 
 def test_summaries_are_not_truncated(capsys: pytest.CaptureFixture[str]) -> None:

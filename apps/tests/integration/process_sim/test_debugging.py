@@ -17,8 +17,9 @@ import pytest
 import weaklink
 from tests.support.paths import ROOT
 from tests.test_docs import COMMANDS, save_examples
+from weaklink.apps.cli.replay import add_breakpoint
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.cli.commands.run import replay_run
+from weaklink.harness.runner.reproduction.replay import prepare_replay
 
 WEAKLINK = [sys.executable, "-c", "from weaklink.harness.cli.main import main; main()"]
 SHORT_RUN_OVERRIDES = ("driver=sim", "time_limit=2s", "recovery_time=0s", "rate=20", "nemesis=[]")
@@ -217,7 +218,7 @@ def test_debug_request_that_cannot_be_served_is_rejected(
     plan = (saved_run / "plan.yaml").read_text()
     (tmp_path / "plan.yaml").write_text(plan.replace(*change))
     with pytest.raises(UserError, match=message):
-        replay_run(str(tmp_path), tmp_path, node, "1s")
+        add_breakpoint(prepare_replay(str(tmp_path), tmp_path), node, "1s")
 
 
 @pytest.mark.real

@@ -13,11 +13,11 @@ import httpx
 import pytest
 
 from apps.tests.support.scenario_runs import run_session, send_all
+from weaklink.apps.cli import definitions
 from weaklink.apps.sweep.scenario import browser_prompt
 from weaklink.apps.sweep.scenario.interactive import BrowserPort, _request_listeners
 from weaklink.apps.sweep.scenario.ports import ScenarioClient
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.cli.definitions import searching
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 
@@ -85,9 +85,9 @@ def test_busy_port_is_replaced_and_the_end_of_input_ends_the_recording(
     "arguments", ["--resume", "--isolated", "--shard 1/2", "--dask-scheduler tcp://h:1", "-- true"]
 )
 def test_options_that_need_a_command_are_rejected(arguments: str) -> None:
-    with searching.sweep.make_context(
+    with definitions.sweep.make_context(
         "sweep", ["plan.yaml", "--interactive", *arguments.split()]
     ) as context:
-        assert searching.sweep.callback is not None
+        assert definitions.sweep.callback is not None
         with pytest.raises(UserError, match=r"^--interactive"):
-            searching.sweep.callback(**context.params)
+            definitions.sweep.callback(**context.params)

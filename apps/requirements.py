@@ -1,0 +1,13 @@
+"""What application testing and the process simulator need on the user's machine."""
+
+from __future__ import annotations
+
+from weaklink.harness.runner.doctor.host_capabilities import DRIVERS_GROUP, SHIMS, HostFeature
+
+NATIVE_SIMULATION = HostFeature(
+    DRIVERS_GROUP,
+    "simulated C code and databases",
+    (SHIMS,),
+    controller_only=True,
+    fallback="only the Python code of a program is simulated; databases need --driver live",
+)
