@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from weaklink.harness.base.extensions import ExtensionPoint
+
 if __name__ != "weaklink.systems":  # Importing it from a checkout's root would make a second copy.
     raise ModuleNotFoundError("systems is imported as weaklink.systems", name="systems")
 
@@ -35,8 +37,8 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "mongodb": "weaklink.systems.databases.mongodb:MongoSystem",
     "program": "weaklink.systems.services.program:ProgramSystem",
     "services": "weaklink.systems.services.system:ServicesSystem",
-    "compose": "weaklink.apps.compose.system:ComposeSystem",
 }
+EXTERNAL_SYSTEMS.update(ExtensionPoint[object]("EXTERNAL_SYSTEMS", EXTERNAL_SYSTEMS).import_paths)
 
 # The modules that define each system's seeded bugs, which the plan key `bug` selects.
 SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
@@ -75,6 +77,9 @@ class SystemTraits(NamedTuple):
         first_node_number: The number in the name of the first node.
         has_services: Whether the system consists of services. They determine its nodes, so it is
             built before the workload, and receives the workload's options.
+        takes_workload: Whether its factory takes those options too, as the parameter `workload`.
+        discovers_nodes: Whether its nodes are known only once it is built, and not from the plan.
+        size_description: What reports say in place of the plan's number of nodes, or "".
         runs_project_files: Whether its commands may use any file of the user's project.
         named_after_program: Whether its display name comes from the program in its options.
         plan_defines_client: Whether the plan defines the client's operations and the state dump.
@@ -84,6 +89,9 @@ class SystemTraits(NamedTuple):
 
     first_node_number: int = 1
     has_services: bool = False
+    takes_workload: bool = False
+    discovers_nodes: bool = False
+    size_description: str = ""
     runs_project_files: bool = False
     named_after_program: bool = False
     plan_defines_client: bool = False
@@ -105,10 +113,12 @@ _TRAITS = {
         runs_project_files=True, named_after_program=True, plan_defines_client=True
     ),
     "services": SystemTraits(has_services=True, runs_project_files=True, named_after_program=True),
-    "compose": SystemTraits(has_services=True, runs_project_files=True, named_after_program=True),
 }
+_REGISTERED_TRAITS = ExtensionPoint[SystemTraits]("SYSTEM_TRAITS")
 
 
 def get_system_traits(name: str) -> SystemTraits:
-    """Return the traits of a system by its name in a plan. Nothing is imported."""
+    """Return the traits of a system by its name in a plan. The system is not imported."""
+    if name in _REGISTERED_TRAITS:
+        return _REGISTERED_TRAITS[name]
     return _TRAITS.get(name, SystemTraits())

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, auto
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
 
+from weaklink.harness.contracts.external_system import SupportsOwnHosts
 from weaklink.harness.history.node_state import NodeId
 
 FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
@@ -173,3 +174,10 @@ def parse_health_check(test: list[str] | None) -> tuple[str, ...] | None:
         return None
     kind, *words = test
     return ("/bin/sh", "-c", " ".join(words)) if kind == "CMD-SHELL" else tuple(words)
+
+
+@runtime_checkable
+class SupportsContainers(SupportsOwnHosts, Protocol):
+    """An external system whose nodes and jobs run in containers."""
+
+    container_project: ContainerProject

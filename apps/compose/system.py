@@ -22,6 +22,7 @@ from weaklink.apps.compose.container_spec import (
     RestartLimits,
     StartCondition,
     StubHosts,
+    SupportsContainers,
 )
 from weaklink.apps.compose.flush import flush_server
 from weaklink.apps.compose.loader import (
@@ -77,6 +78,9 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.external_validation import SupportsDriverCheck
+from weaklink.harness.runner.building.fault_kinds import iter_known_faults
 from weaklink.systems.databases.database_options import EtcdOptions
 from weaklink.systems.services.group import ServiceGroup
 from weaklink.systems.services.placeholders import empty_placeholders
@@ -170,7 +174,7 @@ class EtcdContainers(ContainerProgram):
         )
 
 
-class ComposeSystem(ServiceGroup):
+class ComposeSystem(ServiceGroup, SupportsContainers, SupportsDriverCheck):
     """The services of a Compose file.
 
     Args:
@@ -202,6 +206,22 @@ class ComposeSystem(ServiceGroup):
         self.capabilities = replace(self.capabilities, unsupported_actions=_UNSUPPORTED_ACTIONS)
         self.ca_file = f"{CONTAINER_TRUST_DIRECTORY}/{CA_FILE}"
         self.container_project = layout.derive_project(self)
+
+    def check_driver(self, plan: Plan) -> Iterator[OptionError]:
+        """Yield an error for each fault, driver or `hosts` that containers cannot use."""
+        for path, fault, kind in iter_known_faults(plan):
+            if kind == "packet" and fault.options.get("duplicate"):
+                message = "the packets of containers cannot be duplicated"
+                yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
+        if plan.driver.deterministic:
+            message = (
+                "containers cannot be simulated: use `driver: live`, or write a plan for the "
+                "simulator (see apps/docs/how-to/compose.md#simulate-the-project)"
+            )
+            yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+        elif plan.hosts != "local":
+            message = "containers run on this machine's engine: remove `hosts`"
+            yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
 
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
         """Select the service that clients connect to. The system keeps the project's name."""

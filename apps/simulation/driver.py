@@ -84,6 +84,7 @@ PRELOADED_PACKAGES = (
     "weaklink.systems.services.system",
     "weaklink.apps.services.workload.assembly",
     "weaklink.apps.simulation.backend.cluster",
+    "weaklink.apps.simulation.provider",
     "weaklink.apps.services.building.properties",
     "weaklink.apps.services.building.python_code",
     "weaklink.harness.runner.building.driver_options",

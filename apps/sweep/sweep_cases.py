@@ -17,6 +17,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.apps.compose.container_spec import SupportsContainers
 from weaklink.apps.intercept.protocols.decoder import ErrorScope
 from weaklink.apps.intercept.protocols.registry import DECODERS
 from weaklink.apps.intercept.steps import (
@@ -34,7 +35,7 @@ from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.apps.sweep.session_spec import CaseKind, RequestId
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, Thresholds
 

@@ -33,7 +33,7 @@ from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, SessionCall, SessionReply
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsContainers
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
@@ -470,7 +470,7 @@ class Cluster(FaultInjector):
         mode = "simulated" if self._plan.driver is DriverMode.SIM else "live"
         lines = [f"{mode} cluster of {self._plan.path or 'a plan'}:"]
         lines += self._format_faults() or ["  no faults were injected"]
-        if isinstance(self._system, SupportsContainers):
+        if isinstance(self._system, SupportsOwnHosts):
             with suppress(WeaklinkError):  # The cluster is closed, or has failed.
                 lines += [
                     f"  {self._redact(hint)}" for hint in self._call("describe_blocked_calls")

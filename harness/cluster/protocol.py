@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from queue import SimpleQueue
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -70,3 +71,17 @@ class TunnelOpen(Struct, frozen=True):
 
 SessionInput = SessionCall | TunnelOpen | TunnelData
 SessionOutput = SessionReply | PortAliases | NodeAvailability | TunnelData
+
+
+@runtime_checkable
+class SupportsClusterSessions(Protocol):
+    """A `DriverProvider` that can also run a cluster for `weaklink.start`."""
+
+    def serve_cluster(
+        self,
+        setup: ClusterSetup,
+        inbox: SimpleQueue[SessionInput],
+        send: Callable[[SessionOutput], None],
+    ) -> None:
+        """Connect a `ClusterSession` to `inbox` and `send`, until an interrupt or an error."""
+        ...

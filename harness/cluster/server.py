@@ -20,11 +20,13 @@ from weaklink.harness.cluster.protocol import (
     ClusterSetup,
     SessionInput,
     SessionReply,
+    SupportsClusterSessions,
 )
 from weaklink.harness.cluster.session import BaseClusterSession, build_config, open_session
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 
 PARENT_POLL_INTERVAL_S = 0.5
 
@@ -50,10 +52,9 @@ def serve(control: Connection, test_pid: int) -> None:
         gateway = Gateway(ports, inbox.put, reply)
         threading.Thread(target=gateway.loop.run_forever, daemon=True).start()
         setup = replace(setup, addresses=gateway.addresses)
-        if setup.plan.driver is DriverMode.SIM:
-            from weaklink.apps.simulation.cluster import simulate_cluster
-
-            simulate_cluster(setup, inbox, gateway.post)
+        if provider := DRIVER_PROVIDERS.get(select_driver(setup.plan.driver, system)):
+            assert isinstance(provider, SupportsClusterSessions)
+            provider.serve_cluster(setup, inbox, gateway.post)
             return
         with open_session(build_config(setup), setup, gateway.post) as session:
             _forward_input(inbox, session)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum, auto
 from random import Random
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec import UNSET, Struct, field
 from msgspec.structs import replace
@@ -38,10 +38,6 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.contracts.system import System, SystemCapabilities, all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
-
-if TYPE_CHECKING:
-    from weaklink.apps.compose.container_spec import ContainerProject
-
 
 TIMEOUT_TIMER = "limit"  # The only timer that `GatewayClient` sets.
 # How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.
@@ -560,13 +556,6 @@ class SupportsOwnHosts(Protocol):
     """
 
     hosts_kind: str
-
-
-@runtime_checkable
-class SupportsContainers(Protocol):
-    """An external system whose nodes and jobs run in containers."""
-
-    container_project: ContainerProject
 
 
 @runtime_checkable

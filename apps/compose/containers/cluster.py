@@ -12,7 +12,11 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.apps.cluster.application import ApplicationCluster
-from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, RestartLimits
+from weaklink.apps.compose.container_spec import (
+    COMMAND_CONTAINER,
+    RestartLimits,
+    SupportsContainers,
+)
 from weaklink.apps.compose.containers import helper_main
 from weaklink.apps.compose.containers.ca_bundles import extend_bundles
 from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
@@ -25,7 +29,6 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,

@@ -9,11 +9,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from itertools import count
 
-from weaklink.apps.compose.container_spec import RestartLimits, StartCondition
+from weaklink.apps.compose.container_spec import RestartLimits, StartCondition, SupportsContainers
 from weaklink.apps.compose.containers.network import ContainerNetwork
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.hosts.host import Host

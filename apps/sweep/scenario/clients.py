@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from weaklink.apps.cluster.application import ApplicationCluster
-from weaklink.apps.compose.container_spec import COMMAND_CONTAINER
+from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, SupportsContainers
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.workload.assembly import ApplicationWorkload
 from weaklink.apps.services.workload.sampler import SampledOperation
@@ -20,7 +20,6 @@ from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
 from weaklink.harness.contracts.driver import DriverConfig, select_options
-from weaklink.harness.contracts.external_system import SupportsContainers
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.history.op import Op

@@ -11,11 +11,12 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.compose.container_spec import SupportsContainers
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_exchange import GateUpstream
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import NodeAddresses, SupportsContainers
+from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId

@@ -17,7 +17,7 @@ from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan, format_hosts
+from weaklink.harness.plan.schema import Plan, dump_plan, format_hosts
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.failure_report import FailureReport, ShrinkSummary
@@ -269,7 +269,7 @@ def _read_viewer_files(pattern: str) -> str:
 
 def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
-    size = "in containers" if plan.system.name == COMPOSE else pluralize(plan.nodes, "node")
+    size = system.size_description or pluralize(plan.nodes, "node")
     faults = (
         ["step"] if plan.session and plan.session.faults else [fault.name for fault in plan.nemesis]
     )

@@ -46,8 +46,9 @@ from weaklink.harness.contracts.system import (
 )
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import COMPOSE, DEFAULT_SERVICE, ComponentSpec, Plan
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import override_settings
+from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.runner.building.seeded_bugs import (
     inject_workload_bug,
     select_bug,
@@ -66,14 +67,6 @@ if TYPE_CHECKING:
     from weaklink.harness.client.services import MultiServiceSystem
     from weaklink.harness.contracts.application import ApplicationPort
     from weaklink.nemesis.package import NemesisPackage
-
-# The simulated controller preloads these for a plan with Python code.
-PYTHON_WORKLOAD_MODULES = (
-    "weaklink.apps.services.workload.generator",
-    "weaklink.apps.services.workload.users.loader",
-    "weaklink.apps.services.workload.users.runtime",
-    "httpcore",
-)
 
 
 def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
@@ -201,7 +194,7 @@ def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
     has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES
     options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
     arguments = _factory_arguments(factory, options, ("nodes",))
-    if spec.name == COMPOSE:  # The scenario's command may be one of the project's containers.
+    if get_system_traits(spec.name).takes_workload:
         arguments = {**arguments, "workload": spec.workload_options}
     with _factory_errors(spec.name):
         system: System = factory(nodes=spec.nodes, **arguments)
@@ -428,33 +421,12 @@ def build_checker(reference: str) -> Checker:
 def build_driver(plan: Plan, system: System | None) -> Driver:
     """Construct the simulated or live driver that the plan selects for this system."""
     kind = select_driver(plan.driver, system)
-    if kind is DriverKind.PROCESS_SIM:
-        from weaklink.apps.simulation.driver import ProcessSimDriver
-
-        return ProcessSimDriver(plan, _list_controller_modules(plan))
     if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver
 
         return SimDriver()
-    from weaklink.harness.drivers.live.driver import LiveDriver
+    if kind is DriverKind.LIVE:
+        from weaklink.harness.drivers.live.driver import LiveDriver
 
-    return LiveDriver()
-
-
-def _list_controller_modules(plan: Plan) -> list[str]:
-    """Return the modules of components that the simulated controller should preload.
-
-    All faults are included, so that plans with different faults can share one fork server.
-    """
-    from weaklink import nemesis
-
-    factories = list(nemesis.REGISTRY.import_paths.values())
-    workload_paths = workload_factories(effective_name(plan)).import_paths
-    if plan.workload.name in workload_paths:
-        factories.append(workload_paths[plan.workload.name])
-    modules = list(dict.fromkeys(factory.partition(":")[0] for factory in factories))
-    if plan.has_user_class or plan.python_properties:
-        modules += PYTHON_WORKLOAD_MODULES
-    if plan.sweep_session:
-        modules.append("weaklink.apps.sweep.scenario.session")
-    return modules
+        return LiveDriver()
+    return DRIVER_PROVIDERS[kind].create_driver(plan)

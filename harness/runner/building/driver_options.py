@@ -1,6 +1,6 @@
 """The type and the validation of a plan's `driver_options`.
 
-`--driver` switches a plan between drivers, so a plan may set options of all three. Each driver
+`--driver` switches a plan between drivers, so a plan may set options of all of them. Each driver
 reads only those that belong to it.
 """
 
@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterable, Iterator
+from functools import cache
 from typing import Any, get_type_hints
 
 from msgspec import UNSET, UnsetType
 
-from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -21,12 +21,13 @@ from weaklink.harness.base.options import (
     convert_options,
 )
 from weaklink.harness.contracts.driver import select_driver, select_options
-from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS, DriverProvider
 
 
 def _merge_structs(name: str, summary: str, structs: Iterable[type[Options]]) -> type[Options]:
@@ -50,11 +51,21 @@ def _merge_structs(name: str, summary: str, structs: Iterable[type[Options]]) ->
     return type(name, (Options,), namespace)
 
 
-DriverOptions = _merge_structs(
-    "DriverOptions",
-    "Options of the drivers. Each driver ignores those of the others.",
-    (ProcessSimOptions, SimOptions, LiveOptions),
-)
+@cache
+def build_options_struct(*providers: DriverProvider) -> type[Options]:
+    """Return the type of `driver_options` for `sim`, `live`, and the drivers of `providers`."""
+    return _merge_structs(
+        "DriverOptions",
+        "Options of the drivers. Each driver ignores those of the others.",
+        (*(provider.options for provider in providers), SimOptions, LiveOptions),
+    )
+
+
+def _load_providers(plan: Plan) -> list[DriverProvider]:
+    """Import the optional drivers, unless `sim` and `live` have all of the plan's options."""
+    if plan.driver_options.keys() <= set(build_options_struct().__struct_fields__):
+        return []
+    return list(DRIVER_PROVIDERS.values())
 
 
 def get_max_events(plan: Plan, system: System) -> int:
@@ -65,8 +76,9 @@ def get_max_events(plan: Plan, system: System) -> int:
 
 def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionError]:
     """Yield the errors in a plan's `driver_options`, whichever driver they belong to."""
+    providers = _load_providers(plan)
     try:
-        convert_options(DriverOptions, plan.driver_options)
+        convert_options(build_options_struct(*providers), plan.driver_options)
     except OptionErrors as errors:
         yield from errors.with_path_prefix("driver_options").errors
         return
@@ -77,9 +89,8 @@ def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionEr
         yield error
     if system is None:
         return
-    if not select_driver(DriverMode.SIM, system).capabilities.controls_schedule:
-        for key in sorted(plan.driver_options.keys() & {"schedule_depth", "schedule_choices"}):
-            yield _unsupported_option_error(key, "this option applies only to simulated programs")
+    for provider in providers:
+        yield from provider.check_options(plan, system)
     if live.network_backend is NetworkBackend.PROXY and not system.capabilities.supports_relays:
         message = f"{system.name!r} cannot use proxies: use `nft`, or omit this option"
         yield _unsupported_option_error("network_backend", message)

@@ -3,42 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Protocol, runtime_checkable
 
 from weaklink.apps.intercept.steps import DISK
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    SimulationSupport,
-    SupportsContainers,
-)
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.external_system import ExternalSystem, SimulationSupport
+from weaklink.harness.contracts.nemesis import CLIENTS, BumpClock
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.runner.building.driver_providers import is_driver_installed
 from weaklink.harness.runner.building.fault_kinds import iter_known_faults
+
+
+@runtime_checkable
+class SupportsDriverCheck(Protocol):
+    """A system that decides by itself how it can be run, because it has its own hosts."""
+
+    def check_driver(self, plan: Plan) -> Iterator[OptionError]:
+        """Yield an error for each driver, `hosts` setting or fault that the system cannot use."""
+        ...
 
 
 def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     """Yield an error for each driver or fault that an external program or database cannot use."""
-    if isinstance(system, SupportsContainers):
-        yield from _check_containers(plan)
+    if isinstance(system, SupportsDriverCheck):
+        yield from system.check_driver(plan)
     elif plan.has_command and plan.driver.deterministic:
         message = "a command cannot be simulated: use `driver: live`, which is its default"
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    elif select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
-        services = [system.service_of(node) for node in all_node_ids(system)]
-        unsupported = (
-            service.name
-            for service in services
-            if service.capabilities.simulation is SimulationSupport.NONE
-        )
-        if first_unsupported := next(unsupported, ""):
-            supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
-            message = f"{first_unsupported!r} cannot be simulated ({supported}): use `driver: live`"
-            yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    elif plan.driver.deterministic and (message := _explain_no_simulation(plan, system)):
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
 
     stubs = [
         node
@@ -51,6 +48,22 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
     if plan.tracks_steps:
         yield from _check_steps(plan, system)
     yield from _check_faults(plan, system)
+
+
+def _explain_no_simulation(plan: Plan, system: ExternalSystem) -> str:
+    """Return why a system cannot run with `driver: sim`, or "" if it can."""
+    for node in all_node_ids(system):
+        service = system.service_of(node)
+        if service.capabilities.simulation is SimulationSupport.NONE:
+            supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
+            return f"{service.name!r} cannot be simulated ({supported}): use `driver: live`"
+    kind = select_driver(plan.driver, system)
+    if not is_driver_installed(kind):
+        return (
+            f"simulating {system.name!r} needs the driver {kind}, which this installation of "
+            "Weaklink does not include: use `driver: live`"
+        )
+    return ""
 
 
 def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
@@ -80,7 +93,7 @@ def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalS
     from weaklink.harness.drivers.live.faketime import explain_fixed_clock
     from weaklink.nemesis.target import find_representative_nodes
 
-    if isinstance(system, SupportsContainers):  # Its `unsupported_actions` have the reason.
+    if BumpClock in system.capabilities.unsupported_actions:  # `check_fault` reports that.
         return ""
     is_live_here = not plan.driver.deterministic and plan.hosts in ("local", "namespaces")
     for node in find_representative_nodes(fault.options, system):
@@ -90,23 +103,6 @@ def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalS
         if is_live_here and (reason := explain_fixed_clock(service.node_settings.list_programs())):
             return reason
     return ""
-
-
-def _check_containers(plan: Plan) -> Iterator[OptionError]:
-    """Yield an error for each fault, driver or `hosts` setting that containers cannot use."""
-    for path, fault, kind in iter_known_faults(plan):
-        if kind == "packet" and fault.options.get("duplicate"):
-            message = "the packets of containers cannot be duplicated"
-            yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
-    if plan.driver.deterministic:
-        message = (
-            "containers cannot be simulated: use `driver: live`, or write a plan for the simulator "
-            "(see apps/docs/how-to/compose.md#simulate-the-project)"
-        )
-        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    elif plan.hosts != "local":
-        message = "containers run on this machine's engine: remove `hosts`"
-        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
 
 
 def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:

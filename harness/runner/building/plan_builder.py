@@ -14,17 +14,19 @@ from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.driver import SystemSpec, select_driver
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
+from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building import components, validation
+from weaklink.harness.runner.building.driver_providers import is_driver_installed
 from weaklink.harness.runner.building.fault_limits import may_destroy_data
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan, try_build
 from weaklink.harness.runner.building.system_config import locate_errors, log_rules
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_representative_nodes
+from weaklink.systems import get_system_traits
 
 if TYPE_CHECKING:
     from weaklink.apps.services.properties.python_declarations import PythonDeclarations
@@ -146,7 +148,7 @@ class PlanBuilder:
     def _build_faults(self, system: System | None) -> None:
         """Construct and validate the plan's faults. `system` is None if it could not be built."""
         plan = self.plan
-        if system is None and plan.system.name == COMPOSE:
+        if system is None and get_system_traits(plan.system.name).discovers_nodes:
             return  # The names of its services are unknown, so every target would seem wrong.
         services = self._resolved.services
         for index, (fault, name) in enumerate(
@@ -177,6 +179,8 @@ class PlanBuilder:
             build = partial(components.build_upgraded_system, self._resolved.spec)
             for node in find_representative_nodes(fault.options, system):
                 try_build(self._errors, (*path, "to"), build, node, upgrade)
+        if not is_driver_installed(select_driver(plan.driver, system)):
+            return  # `check_driver` reports that.
         supported = components.build_driver(plan, system).supported_actions
         required = package.nemesis.required_actions
         if missing := [action for action in required if not issubclass(action, tuple(supported))]:

@@ -20,6 +20,7 @@ from weaklink.harness.runner.building.components import build_system, system_spe
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.seeded_bugs import bugs_in_plan
 from weaklink.harness.runner.building.system_config import effective_traits
+from weaklink.systems import get_system_traits
 
 
 def driver_kind(plan: Plan) -> DriverKind:
@@ -71,7 +72,12 @@ def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
 
     `driver` is the driver that ran the plan, if that is known.
     """
-    return SystemInfo(system_name(plan), driver or guess_driver_kind(plan), bugs_in_plan(plan))
+    return SystemInfo(
+        system_name(plan),
+        driver or guess_driver_kind(plan),
+        bugs_in_plan(plan),
+        get_system_traits(plan.system.name).size_description,
+    )
 
 
 def list_validation_notes(plan: Plan) -> Iterator[str]:

@@ -23,7 +23,8 @@ from weaklink.harness.plan.schema import (
     PlanDocument,
 )
 from weaklink.harness.runner.building.components import system_factory
-from weaklink.harness.runner.building.driver_options import DriverOptions
+from weaklink.harness.runner.building.driver_options import build_options_struct
+from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 
 _MAX_INLINE_LENGTH = 320
 _PLUGIN = {"description": "User code, as module:factory.", "type": "string", "pattern": ":"}
@@ -66,7 +67,9 @@ def plan_json_schema() -> JsonSchema:
         "nemesis": _one_or_many(fault),
         "checkers": _one_or_many(checker_name),
         "properties": builder.build(compile_shape(list[PropertyOptions])),
-        "driver_options": builder.build(compile_shape(DriverOptions)),
+        "driver_options": builder.build(
+            compile_shape(build_options_struct(*DRIVER_PROVIDERS.values()))
+        ),
     }
     for key, schema in typed.items():
         description = root["properties"][key]["description"]

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from weaklink.harness.base.errors import describe_exception
-from weaklink.harness.base.run_notes import NoteCode, find_nondeterminism_codes
+from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.runner.checking.run_checks import start_checks
 from weaklink.harness.runner.driving import FinishedRun, RunStart, build_test, run_and_record
 from weaklink.harness.runner.executors.subprocess_run import run_timeout
@@ -33,10 +34,8 @@ def replay_failure(run: FinishedRun, outcome: RunResult, start: RunStart) -> Rep
             raise TimeoutError("the time limit for the run and its replay was reached")
 
     causes = find_nondeterminism_codes(outcome.notes)
-    if NoteCode.RANDOM_ADDRESSES in causes:
-        from weaklink.apps.simulation import fork_server
-
-        fork_server.close_all()  # Their children would have the addresses of the first run.
+    if provider := DRIVER_PROVIDERS.get(run.test.driver.kind):
+        provider.prepare_replay(causes)
     try:
         enforce_deadline()
         test = build_test(run.plan, run.test.driver_config.hook)

@@ -87,7 +87,6 @@ APPLICATION_MODULES = (
 SHARED_DECLARATIONS = {
     "harness.compat.application_renames",  # Rows of the table of deprecated plan keys.
     "harness.contracts.steps",  # The fields of three members of the union `Action`.
-    "apps.simulation.options",  # Any plan may set the options of every driver.
 }
 HISTORY = """\
 {"process": 0, "type": "invoke", "f": "write", "value": 1}
