@@ -43,7 +43,7 @@ def write_report(
     """Write a run's HTML report and plots into `run_dir`.
 
     The files are report.html, timeline.svg, latency.svg and rate.svg. Each anomaly gets a plot in
-    anomalies/. The first also gets a PNG, and messages.svg if the run logged its messages. A run
+    anomalies/. The first also gets a PNG. A run
     with an unexpected verdict or an error gets a failure report, and sequence.svg if that report
     follows an order or job.
 

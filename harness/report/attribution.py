@@ -26,7 +26,6 @@ from weaklink.harness.report.warnings import (
     NODE_REPORT_CHECKS,
     warn_uniform_failures,
 )
-from weaklink.harness.store.causal_trace import CausalTrace
 from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
 
 SYSTEM = "system"
@@ -255,10 +254,10 @@ def find_ruled_out_causes(
     outcomes: Mapping[str, CheckOutcome],
     anomaly: Anomaly | None,
     history: History,
-    trace: CausalTrace | None,
     notes: Sequence[RunNote],
     *,
     is_simulated: bool,
+    is_reproduced: bool,
 ) -> Iterator[str]:
     """Yield a sentence for each cause of a failure that the run's evidence rules out.
 
@@ -307,7 +306,7 @@ def find_ruled_out_causes(
     if is_harness_healthy and not any(note.code in suspicious_codes for note in notes):
         stall = "time was simulated" if is_simulated else "the controller never stalled"
         yield f"The harness shows no sign of a problem: no checker crashed, and {stall}."
-    if trace is not None:
+    if is_reproduced:
         yield "The run is deterministic: a rerun with the same seed matched up to the failure."
 
     passed_checks = [

@@ -26,7 +26,7 @@ from weaklink.harness.analysis.fault_intervals import (
     unavailable_nodes,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict, format_log_excerpts
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -50,6 +50,7 @@ from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
+from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.html.environment import create_jinja_env
 from weaklink.harness.report.log_groups import drop_startup_lines
@@ -65,9 +66,9 @@ from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     has_invariant_violation,
 )
-from weaklink.harness.store.causal_trace import ReplicaDivergence, TraceStep, load_causal_trace
 from weaklink.harness.store.file_ownership import check_failure_report_files
 from weaklink.harness.store.node_logs import LogLine, read_all_logs
+from weaklink.harness.store.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
@@ -186,7 +187,7 @@ class FailureReport(Struct, frozen=True):
     errors: tuple[str, ...] = ()
     faults: tuple[ReportedFault, ...] = ()
     earlier_faults: int = 0
-    steps: tuple[TraceStep, ...] = ()
+    steps: tuple[ReportedStep, ...] = ()
     logs: tuple[LogLine, ...] = ()
     ruled_out: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
@@ -248,8 +249,9 @@ def write_failure_report(
     )
 
     faults = find_fault_intervals(history)
-    trace = load_causal_trace(run_dir)
-    divergence = trace.divergence if trace and failures else None
+    recording = _load_failure_recording(run_dir, failures)
+    steps = describe_ranked_steps(recording)
+    divergence = recording.divergence
     prior_faults = [fault for fault in faults if fault.start <= failure_time]
     fault_events = nemesis_events(history)
 
@@ -285,7 +287,7 @@ def write_failure_report(
         errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
         faults=tuple(_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]),
         earlier_faults=max(len(prior_faults) - MAX_FAULTS, 0),
-        steps=trace.steps if trace and (anomaly or divergence or check == INVARIANTS_CHECK) else (),
+        steps=steps if anomaly or divergence or check == INVARIANTS_CHECK else (),
         divergence=divergence,
         logs=_select_log_lines(logs, divergence.time if divergence else failure_time),
         ruled_out=tuple(
@@ -293,9 +295,9 @@ def write_failure_report(
                 outcomes if failures else {},
                 anomaly,
                 history,
-                trace,
                 notes,
                 is_simulated=plan.driver.deterministic,
+                is_reproduced=bool(steps),  # Only an identical replay ranks steps.
             )
         ),
         notes=(
@@ -357,6 +359,16 @@ def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
 
 
 # Collecting the contents
+
+
+def _load_failure_recording(run_dir: Path, failures: Mapping[str, CheckOutcome]) -> Recording:
+    """Load the recording of an unexpected violation, or else return an empty one."""
+    if all(failure.verdict != Verdict.INVALID for failure in failures.values()):
+        return Recording()
+    try:
+        return load_recording(run_dir) or Recording()
+    except UserError:  # The run's page says that the file is damaged.
+        return Recording()
 
 
 def _find_failure_time(

@@ -43,7 +43,7 @@ _FAILURE_REPORT_FILES = {
 _REPORT_FILES = {
     "report.html": _PAGE,
     **_FAILURE_REPORT_FILES,
-    **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg", "messages.svg"), _PLOT),
+    **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg"), _PLOT),
     "anomalies/*.html": _PAGE,
     "anomalies/*.svg": _PLOT,
     "sequence.svg": _PLOT,

@@ -81,7 +81,6 @@ class RecordedMessage(Struct):
 
     Attributes:
         payload: The message itself.
-        effect: The index of its Send among the effects of the sending step.
         receiving_step: The index of the step that handled it, if that step was recorded.
     """
 
@@ -94,7 +93,6 @@ class RecordedMessage(Struct):
     reason: str = ""
     sending_step: int | None = None
     receiving_step: int | None = None
-    effect: int = 0
 
 
 class ValueFormatter:

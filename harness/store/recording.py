@@ -73,7 +73,7 @@ class StepRecord(Struct, frozen=True, omit_defaults=True, gc=False):
         effects: What it did besides sending messages and setting timers, such as a disk write.
         changes: The attributes that changed, including private ones, as in "_votes {n1} → {}".
         functions: The system's less common functions that ran.
-        rank: Its importance in the causal trace, from 1, or 0 if it is not in that trace.
+        rank: Its importance among the steps that led to the failure, from 1, or else 0.
         note: A recorded fact about it, such as "the replicas first differ after this step".
     """
 
@@ -106,6 +106,24 @@ class StateRecord(Struct, frozen=True, omit_defaults=True, gc=False):
     step: int | None = None
 
 
+class ReplicaDivergence(Struct, frozen=True):
+    """The first difference between the states of two replicas.
+
+    Attributes:
+        time: The time of the step that caused the difference.
+        step: The position of that step among those with a rank, from 1.
+        node: The replica that took the step.
+        other_node: A replica from which it differs.
+        position: The first log position at which the two were found to differ.
+    """
+
+    time: Nanos
+    step: int
+    node: NodeId
+    other_node: NodeId
+    position: int
+
+
 class Recording(Struct, frozen=True, omit_defaults=True):
     """What the nodes and clients did in some intervals of a run.
 
@@ -119,6 +137,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
         states: The states in time order.
         notes: Sentences about what is missing, such as "n2's recording ends at 3.2 s."
         stops: The `(time, node)` at which a node exited, or its states ceased to be recorded.
+        divergence: Where two replicas first differed, if a replay has shown that.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -128,6 +147,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
     states: tuple[StateRecord, ...] = ()
     notes: tuple[str, ...] = ()
     stops: tuple[tuple[Nanos, NodeId], ...] = ()
+    divergence: ReplicaDivergence | None = None
 
     def __post_init__(self) -> None:
         """Raise ValueError if a step refers to a message that does not exist."""

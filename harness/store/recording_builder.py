@@ -47,8 +47,35 @@ from weaklink.harness.store.run_directory import write_atomic
 MAX_RECORDED_STEPS = 8_000
 MAX_RECORDING_BYTES = 2_500_000
 MILESTONE_SHARE = 0.15  # The fraction of the steps that restarts and role changes may take up.
-MAX_DETAILS = 5  # How many effects, changes and functions a step lists.
-UNCOMMON_FRACTION = 0.03  # A function that runs in a larger fraction of the steps is not listed.
+MAX_EFFECTS = 5  # For one step.
+
+
+class _StepDetail(Struct, frozen=True):
+    """How much is recorded about a step.
+
+    Attributes:
+        is_brief: Whether nested structs are abbreviated.
+        common_fraction: A function that runs in a larger fraction of the steps is not listed.
+    """
+
+    is_brief: bool
+    max_changes: int
+    max_change_width: int
+    max_functions: int
+    common_fraction: float
+
+
+_ORDINARY_DETAIL = _StepDetail(
+    is_brief=True,
+    max_changes=5,
+    max_change_width=MAX_STATE_WIDTH,
+    max_functions=5,
+    common_fraction=0.03,
+)
+# The failure report lists the ranked steps, and must lead to the faulty function on its own.
+_RANKED_DETAIL = _StepDetail(
+    is_brief=False, max_changes=8, max_change_width=70, max_functions=14, common_fraction=0.3
+)
 
 
 class RawRecording(Struct, frozen=True):
@@ -84,8 +111,8 @@ def build_recording(
         raw: What the driver recorded.
         focus: Decides which intervals are kept.
         formatter: Formats and redacts all values.
-        traced: The note for each step of the causal trace, by index, most important first. These
-            steps are also kept outside the windows.
+        traced: The note for each step that led to the failure, by index, most important first.
+            These steps are also kept outside the windows.
 
     Returns:
         The recording.
@@ -198,27 +225,35 @@ class _RecordingBuilder:
         if index not in self._step_records:
             step = self._raw.steps[index]
             describer = self._describer
+            detail = _RANKED_DETAIL if index in self._ranks else _ORDINARY_DETAIL
             # Administrative operations are not in the history, and have the index -1.
             completed = [effect.op.index for effect in step.effects if type(effect) is CompleteOp]
             self._step_records[index] = StepRecord(
                 step.time,
                 step.node,
-                describer.describe_input(step, brief=True) if message is None else "",
+                describer.describe_input(step, brief=detail.is_brief) if message is None else "",
                 invoked=step.input.index if step.kind == INVOKE and step.input.index >= 0 else None,
                 completed=tuple(op_index for op_index in completed if op_index >= 0),
-                effects=truncate_list(list(self._describe_effects(step)), MAX_DETAILS),
-                changes=describer.describe_changes(step, MAX_DETAILS, MAX_STATE_WIDTH),
-                functions=describer.list_functions(step, MAX_DETAILS, UNCOMMON_FRACTION),
+                effects=truncate_list(list(self._describe_effects(step, detail)), MAX_EFFECTS),
+                changes=describer.describe_changes(
+                    step, detail.max_changes, detail.max_change_width
+                ),
+                functions=describer.list_functions(
+                    step, detail.max_functions, detail.common_fraction
+                ),
                 rank=self._ranks.get(index, 0),
                 note=self._formatter.redact(self._traced.get(index, "")),
             )
         return replace(self._step_records[index], message=message)
 
-    def _describe_effects(self, step: RecordedStep) -> Iterator[str]:
+    def _describe_effects(self, step: RecordedStep, detail: _StepDetail) -> Iterator[str]:
         for effect in step.effects:
             if isinstance(effect, Persist | PersistSnapshot | CompactWal):
                 verb = "writes" if isinstance(effect, Persist) else "replaces its disk with"
-                yield f"{verb} {self._formatter.format(effect.record, MAX_BRIEF_WIDTH, brief=True)}"
+                record = self._formatter.format(
+                    effect.record, MAX_BRIEF_WIDTH, brief=detail.is_brief
+                )
+                yield f"{verb} {record}"
             elif isinstance(effect, CompleteOp | RecordObservation):
                 yield self._describer.describe_client_effect(effect)
             elif isinstance(effect, ReportState):

@@ -341,11 +341,10 @@ class RecordingSystem(DelegatingSystem):
         return effects
 
     def _queue_sends(self, step: RecordedStep, index: int | None) -> None:
-        for position, effect in enumerate(step.effects):
+        for effect in step.effects:
             if type(effect) is Send:
                 message = RecordedMessage(step.node, effect.to, effect.message, step.time)
                 message.sending_step = index
-                message.effect = position
                 self._queues.outgoing[step.node].append(message)
 
 

@@ -1,4 +1,4 @@
-"""Replay a simulated run, and derive its recording and its causal trace.
+"""Replay a simulated run, and derive its recording.
 
 The same seed reproduces the run, so the first run needs no tracing overhead.
 """
@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
@@ -29,16 +28,8 @@ from weaklink.harness.drivers.sim.recording_system import (
     StepViolation,
     StopReplay,
 )
-from weaklink.harness.store.causal_trace import (
-    CausalTrace,
-    ReplicaDivergence,
-    describe_steps,
-    select_divergence_steps,
-    select_invariant_steps,
-    select_operation_steps,
-)
 from weaklink.harness.store.recorded_steps import RecordedStep, ValueFormatter
-from weaklink.harness.store.recording import Recording
+from weaklink.harness.store.recording import Recording, ReplicaDivergence
 from weaklink.harness.store.recording_builder import build_recording
 from weaklink.harness.store.recording_focus import (
     RecordingFocus,
@@ -46,17 +37,15 @@ from weaklink.harness.store.recording_focus import (
     intersect_windows,
     merge_windows,
 )
+from weaklink.harness.store.step_selection import (
+    select_divergence_steps,
+    select_invariant_steps,
+    select_operation_steps,
+)
 
 TRACED_EVENTS = 8_000  # Roughly how many events around the violations are traced.
 STATE_SAMPLES = 200  # How often the replicas' states are sampled in the search for a divergence.
 COMPARED_EVENTS = 2_000  # Roughly how many events before a differing sample are compared singly.
-
-
-class TracedReplay(Struct, frozen=True):
-    """The results of a replay. The trace is empty for a failure such as an outage."""
-
-    recording: Recording
-    trace: CausalTrace
 
 
 def sample_until_divergence(
@@ -92,7 +81,7 @@ def replay_with_trace(
     focus: RecordingFocus,
     samples: Sequence[StateSample],
     formatter: ValueFormatter,
-) -> TracedReplay | None:
+) -> Recording | None:
     """Replay a run to its end, and record the steps around its violations.
 
     Args:
@@ -104,7 +93,7 @@ def replay_with_trace(
         formatter: Formats and redacts all values.
 
     Returns:
-        The recording and the trace, or None if the violation that ended the run did not recur.
+        The recording, or None if the violation that ended the run did not recur.
     """
     if first_run.violation:
         focus = replace(focus, time=first_run.metrics["simulated_end"])
@@ -138,10 +127,7 @@ def replay_with_trace(
     chosen, divergence = _trace_divergence(steps, all_samples, chosen, formatter)
     if divergence:
         focus = replace(focus, origin=divergence.time)
-    return TracedReplay(
-        build_recording(raw, focus, formatter, chosen),
-        CausalTrace(describe_steps(steps, raw.messages, chosen, formatter), divergence),
-    )
+    return replace(build_recording(raw, focus, formatter, chosen), divergence=divergence)
 
 
 def _choose_scope(

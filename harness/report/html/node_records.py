@@ -12,7 +12,11 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import Call
-from weaklink.harness.report.plots.spacetime import ENVELOPE_FIELDS, is_client, select_messages
+from weaklink.harness.report.html.message_selection import (
+    ENVELOPE_FIELDS,
+    is_client,
+    select_messages,
+)
 from weaklink.harness.report.plots.swimlanes import select_counterexample_ops
 from weaklink.harness.store.message_log import MESSAGES_FILE, LoggedMessage, read_messages
 from weaklink.harness.store.node_logs import (

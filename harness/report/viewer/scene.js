@@ -35,7 +35,7 @@ function findOperationSteps(run, op) {
 }
 
 /**
- * Return the steps and messages of an anomaly's latest operations, of its causal trace, and those
+ * Return the steps and messages of an anomaly's latest operations, the ranked steps, and those
  * that set the fields of the node on which the page opens.
  *
  * @param {Run} run

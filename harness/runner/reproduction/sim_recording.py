@@ -1,4 +1,4 @@
-"""Replay a simulated run that has a violation, and save its recording and its causal trace."""
+"""Replay a simulated run that has a violation, and save its recording."""
 
 from __future__ import annotations
 
@@ -15,11 +15,9 @@ from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.store.causal_trace import TRACE_FILE
 from weaklink.harness.store.recorded_steps import ValueFormatter
 from weaklink.harness.store.recording_builder import save_recording
 from weaklink.harness.store.recording_focus import choose_focus
-from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
 PreparedReplay = tuple[DriverConfig, InterpreterPort, list[Op]]
@@ -35,7 +33,7 @@ def record_simulated_run(
     secrets: SecretRedactor,
     prepare_replay: Callable[[], AbstractContextManager[PreparedReplay]],
 ) -> list[RunNote]:
-    """Save recording.json if a check found a violation, and trace.json if that is a failure.
+    """Save recording.json if a check found a violation.
 
     Args:
         run_dir: The run directory.
@@ -43,7 +41,7 @@ def record_simulated_run(
         results: Each checker's result, by name.
         outcomes: Each verdict, compared with the plan's expectation.
         first_run: The driver's result.
-        secrets: The secrets to keep out of both files.
+        secrets: The secrets to keep out of the file.
         prepare_replay: Builds the test again, and provides its configuration, its interpreter and
             its growing, redacted history.
 
@@ -75,17 +73,15 @@ def record_simulated_run(
 
         formatter = ValueFormatter(secrets.redact)
         with prepare_replay() as (config, interpreter, ops):
-            replay = replay_with_trace(config, interpreter, first_run, focus, samples, formatter)
-        if replay is None or ops != history.ops[: len(ops)]:
+            recording = replay_with_trace(config, interpreter, first_run, focus, samples, formatter)
+        if recording is None or ops != history.ops[: len(ops)]:
             message = (
                 "a second run with the same seed differed: the system or workload is not "
                 "deterministic"
             )
             return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
 
-        save_recording(run_dir, replay.recording)
-        if replay.trace.steps and (has_failed or first_run.violation):
-            write_json(run_dir / TRACE_FILE, replay.trace)
+        save_recording(run_dir, recording)
     except Exception as error:
         message = (
             f"the steps that led to the failure could not be traced: {type(error).__name__}: "

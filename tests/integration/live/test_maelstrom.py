@@ -16,6 +16,7 @@ import pytest
 
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
+from tests.support.run_page import read_page_data
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode
@@ -112,7 +113,8 @@ def test_correct_program_passes_and_seeded_bug_is_detected(
     assert not failed_checks(correct)
     buggy = run_program(tmp_path, path, workload=workload, nodes=5, args=["wrong"])
     assert check in failed_checks(buggy)
-    assert buggy.directory is not None and (buggy.directory / "messages.svg").exists()
+    assert buggy.directory is not None
+    assert read_page_data(buggy.directory / "report.html").recording.messages
 
 
 def test_partition_of_unused_links_passes_with_a_note(tmp_path: Path) -> None:

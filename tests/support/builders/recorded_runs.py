@@ -58,8 +58,8 @@ def record_plan(plan: Plan) -> tuple[Recording, list[Op]]:
     test = assemble_test(plan)
     interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
     formatter = ValueFormatter(lambda value: value)
-    replay = tracer.replay_with_trace(
+    recording = tracer.replay_with_trace(
         test.driver_config, interpreter, first_run, focus, [], formatter
     )
-    assert replay
-    return replay.recording, ops
+    assert recording
+    return recording, ops

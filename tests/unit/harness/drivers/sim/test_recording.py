@@ -25,7 +25,6 @@ from weaklink.harness.runner import run, saving
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import recording_builder
-from weaklink.harness.store.causal_trace import TRACE_FILE
 from weaklink.harness.store.recorded_steps import MAX_STRING_WIDTH
 from weaklink.harness.store.recording import (
     RECORDING_FILE,
@@ -146,7 +145,6 @@ def test_bounded_recording_shows_the_state_behind_an_expected_stale_read(
     (first,) = (step for step in recording.steps if step.rank == 1)
     assert first.completed == (anomalies[0].violating_op,)
     assert "GetData" in {message.type for message in recording.messages}
-    assert not (directory / TRACE_FILE).exists()
 
 
 def test_keys_inside_transactions_are_described(tmp_path: Path) -> None:
@@ -244,7 +242,6 @@ def test_secrets_are_redacted_before_they_are_shortened(
     monkeypatch.setattr(KvReplica, "describe_state", lambda *_: {secret: [secret]})
     monkeypatch.setattr(redaction, "find_file_secrets", lambda _: [("API_TOKEN", secret)])
     directory = run_and_load(tmp_path, system="raft").directory
-    for name in (RECORDING_FILE, TRACE_FILE):
-        text = (directory / name).read_text()
-        assert "key=${API_TOKEN}" in text
-        assert secret[:5] not in text
+    text = (directory / RECORDING_FILE).read_text()
+    assert "key=${API_TOKEN}" in text
+    assert secret[:5] not in text

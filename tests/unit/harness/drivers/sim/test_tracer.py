@@ -1,4 +1,4 @@
-"""A failed run is replayed to record, describe and plot the steps that caused the failure."""
+"""A failed run is replayed to record and describe the steps that caused the failure."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.drivers.sim.tracer import sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.runner import run, saving
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
-from weaklink.harness.store.run_directory import find_first_plot
+from weaklink.harness.store.recording import load_recording
 from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.kv_state_machine import KvStateMachine
 from weaklink.systems.raft.node import RaftNode
@@ -40,11 +40,11 @@ def run_test_plan(directory: Path, **plan_keys: Any) -> RunResult:
     return run.run_plan(load_plan(plan), RunOptions(results_dir=directory))
 
 
-def load_trace_steps(result: RunResult) -> tuple[TraceStep, ...]:
+def load_trace_steps(result: RunResult) -> tuple[ReportedStep, ...]:
     assert result.directory
-    trace = load_causal_trace(result.directory)
-    assert trace, result.notes
-    return trace.steps
+    recording = load_recording(result.directory)
+    assert recording, result.notes
+    return describe_ranked_steps(recording)
 
 
 @pytest.fixture
@@ -61,7 +61,8 @@ def test_lost_vote_is_traced_from_the_request_to_the_restart(
     assert f"{last.node} forgot" in result.summary and "starts from its disk" in last.input
     assert any(change.startswith("raft.voted_for n") for change in last.state_changes)
     (vote,) = [s for s in steps if s.node == last.node and "RaftNode.grant_vote" in s.functions]
-    assert vote.effects[0] == "writes and syncs HardState(term=1, voted_for=None)"
+    assert vote.effects[0] == "writes HardState(term=1, voted_for=None)"
+    assert vote.effects[-1].startswith("sends RequestVoteReply") and ", after " in vote.effects[-1]
     assert vote.cause and "RaftElection._start_election" in steps[vote.cause - 1].functions
 
 
@@ -135,7 +136,7 @@ def test_unreproducible_failure_has_a_note_and_no_trace(
 
     monkeypatch.setattr(RaftNode, "become_leader", raise_once)
     result = run_test_plan(tmp_path, system="raft")
-    assert result.directory and load_causal_trace(result.directory) is None
+    assert result.directory and load_recording(result.directory) is None
     assert any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in result.notes)
 
 
@@ -147,16 +148,13 @@ def failed_run_dir(tmp_path: Path) -> Path:
 
 
 @pytest.mark.slow
-def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
+def test_invariant_violation_has_a_page_and_a_readable_failure_report(
     failed_run_dir: Path, browser: Browser
 ) -> None:
-    plot = failed_run_dir / "anomalies/invariants.svg"
-    assert find_first_plot(failed_run_dir) == plot
     assert browser.find_problems(failed_run_dir / "report.html") == []
-    for path in (plot, plot.with_suffix(".png"), failed_run_dir / "failure.md"):
-        path.unlink()
+    (failed_run_dir / "failure.md").unlink()
     regenerate_report(str(failed_run_dir))
-    assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "failure.md").read_text()
+    assert "RaftNode.grant_vote" in (failed_run_dir / "failure.md").read_text()
     assert 'href="failure.md"' in (failed_run_dir / "report.html").read_text()
 
 
@@ -180,13 +178,14 @@ def test_report_leads_to_the_step_at_which_replicas_first_differed(
         rate=60,
     )
     assert result.directory
-    trace = load_causal_trace(result.directory)
-    assert trace and trace.divergence and trace.divergence.node == "n3"
-    assert "starts from its disk" in trace.steps[trace.divergence.step - 1].input
+    recording = load_recording(result.directory)
+    assert recording and recording.divergence and recording.divergence.node == "n3"
+    step = describe_ranked_steps(recording)[recording.divergence.step - 1]
+    assert "starts from its disk" in step.input
     report = (result.directory / "failure.md").read_text()
     assert "The replicas first differed at 1.10" in report
     assert "the replicas first differ after this step" in report
-    reason = trace.steps[trace.divergence.step - 1].reason
+    reason = step.reason
     assert '"never-read" is ' in reason and "1 on n3" in reason and "absent on n" in reason
 
 

@@ -1,4 +1,4 @@
-"""Tests for message selection in the space-time diagram, and for damaged message logs."""
+"""Tests for the selection of logged messages, and for damaged message logs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from msgspec import json
 from tests.support.builders.anomalies import AnomalyBuilder
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.report.plots import spacetime
+from weaklink.harness.report.html.message_selection import select_messages
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store import message_log
 from weaklink.harness.store.message_log import MESSAGES_FILE, MessageLogWriter, read_messages
@@ -32,7 +32,7 @@ def write_message_log(
     log.close()
 
 
-def test_only_messages_about_the_lost_value_are_plotted(
+def test_only_messages_about_the_lost_value_are_selected(
     tmp_path: Path, builder: AnomalyBuilder
 ) -> None:
     write_message_log(
@@ -44,24 +44,15 @@ def test_only_messages_about_the_lost_value_are_plotted(
         (301, "c1", "n1", {"type": "read", "msg_id": 1}),
         unreachable_node="n1",
     )
-    broadcast = builder.add_op(0, "broadcast", 7, 0, 6 * MS)
-    read = builder.add_op(1, "read", None, 300 * MS, 310 * MS, result=[])
+    builder.add_op(0, "broadcast", 7, 0, 6 * MS)
+    builder.add_op(1, "read", None, 300 * MS, 310 * MS, result=[])
     history = builder.build_history()
-    anomaly = builder.build_anomaly(history, [broadcast, read], read, [], "7 is lost")
     calls = index_calls(history)
-    selection = spacetime.select_messages(partial(read_messages, tmp_path), list(calls.values()))
+    selection = select_messages(partial(read_messages, tmp_path), list(calls.values()))
     types = [sent.message.body["type"] for sent in selection.messages]
     assert types == ["broadcast", "tell", "broadcast_ok", "read"]
     assert selection.caption.startswith("4 of 204 messages: ")
     assert [sent.lost for sent in selection.messages] == [None, 4 * MS, None, 302 * MS]
-
-    path = tmp_path / "messages.svg"
-    spacetime.plot_spacetime(path, anomaly, calls, [])
-    svg = path.read_bytes()
-    assert b"tell message 7 to n1" in svg
-    assert b"heartbeat" not in svg
-    spacetime.plot_spacetime(path, anomaly, calls, [])
-    assert path.read_bytes() == svg
 
 
 def test_message_log_over_decompressed_size_limit_is_rejected(

@@ -1,7 +1,7 @@
-"""The causal trace of a simulated run: the steps that led to its failure.
+"""Select the steps of a simulated run that led to its failure.
 
 A step is one call of a state machine, with its input (a message, timer, start or operation) and its
-effects. A run has thousands of steps. The trace, saved as trace.json, has the most relevant:
+effects. A run has thousands of steps. Its recording ranks the most relevant:
 
 - the step that violated an invariant, or the steps that completed the conflicting operations;
 - the step after which the states of two replicas first differed;
@@ -16,19 +16,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from pathlib import Path
 
-from msgspec import Struct
-
-from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import (
     CompactWal,
     CompleteOp,
     Persist,
     PersistSnapshot,
     RecordObservation,
-    ReportState,
-    Send,
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
@@ -36,94 +30,17 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.store.recorded_steps import (
     START,
     CollectionSize,
-    RecordedMessage,
     RecordedStep,
-    StepDescriber,
-    ValueFormatter,
     count_function_calls,
-    truncate_list,
 )
-from weaklink.harness.store.recording import MessageOutcome
-from weaklink.harness.store.run_directory import safe_read_json
 
-TRACE_FILE = "trace.json"
-
-MAX_STEPS = 20  # Per trace.
+MAX_STEPS = 20
 MAX_CHAIN_LENGTH = 6  # How many messages are followed backwards from a step.
 MAX_STEPS_PER_HEURISTIC = 6
 MAX_TRACED_OPS = 4  # Operations whose messages are followed.
 MAX_CROSSINGS = 3  # A field that passes a number more often explains nothing.
 OTHER_NODE_AGE_FACTOR = 5  # A step of an uninvolved node counts as this many times older.
 RARE_FRACTION = 0.03  # A function is rare if it runs in at most this fraction of the steps.
-COMMON_FRACTION = 0.3  # A function that runs in a larger fraction of the steps is not listed.
-# Display limits for one step.
-MAX_EFFECTS = 5
-MAX_CHANGES = 8
-MAX_FUNCTIONS = 14
-MAX_CHANGE_WIDTH = 70
-
-
-class TraceStep(Struct, frozen=True):
-    """A step of a causal trace, as text: its input, its effects in order, and its state changes.
-
-    Attributes:
-        functions: The less common functions that ran.
-        rank: The step's importance. 1 is the most important.
-        reason: Why the step is shown, or "".
-        source: The sender of the input message.
-        sent: When that message was sent.
-        cause: The number of the step that sent it, if that step is in the trace.
-        logged: The step's log entries.
-    """
-
-    number: int
-    time: Nanos
-    node: NodeId
-    input: str
-    effects: tuple[str, ...]
-    state_changes: tuple[str, ...]
-    functions: tuple[str, ...]
-    rank: int
-    reason: str = ""
-    source: NodeId = ""
-    sent: Nanos | None = None
-    cause: int | None = None
-    logged: tuple[str, ...] = ()
-
-
-class ReplicaDivergence(Struct, frozen=True):
-    """The first difference between the states of two replicas.
-
-    Attributes:
-        time: The time of the step that caused the difference.
-        step: The number of that step in the trace.
-        node: The replica that took the step.
-        other_node: A replica from which it differs.
-        position: The first log position at which the two were found to differ.
-    """
-
-    time: Nanos
-    step: int
-    node: NodeId
-    other_node: NodeId
-    position: int
-
-
-class CausalTrace(Struct, frozen=True, omit_defaults=True):
-    """The selected steps, which were recorded in an identical second run with the same seed."""
-
-    steps: tuple[TraceStep, ...]
-    divergence: ReplicaDivergence | None = None
-
-
-def load_causal_trace(run_dir: Path) -> CausalTrace | None:
-    """Load a run's causal trace, or return None if it has none.
-
-    Raises:
-        UserError: If the file cannot be read.
-    """
-    path = run_dir / TRACE_FILE
-    return safe_read_json(path, CausalTrace) if path.exists() else None
 
 
 def select_invariant_steps(
@@ -179,7 +96,7 @@ def select_divergence_steps(
 def select_operation_steps(
     steps: Sequence[RecordedStep], calls: Sequence[Call], observations: Sequence[Op]
 ) -> dict[int, str]:
-    """Select the state machine steps that best explain a violation, for a trace.
+    """Select the state machine steps that best explain a violation.
 
     Args:
         steps: All steps of the run.
@@ -229,47 +146,6 @@ def select_operation_steps(
     return selected
 
 
-def describe_steps(
-    steps: Sequence[RecordedStep],
-    messages: Sequence[RecordedMessage],
-    selected: Mapping[int, str],
-    formatter: ValueFormatter,
-) -> tuple[TraceStep, ...]:
-    """Convert the `selected` state machine steps to text, in time order and numbered from 1.
-
-    `selected` maps indices in `steps` to the reason for showing them. Within a step, the fields
-    that change least often are listed first.
-    """
-    numbers = {i: number for number, i in enumerate(sorted(selected), 1)}
-    describer = StepDescriber(steps, formatter)
-    described = []
-    for i, number in numbers.items():
-        step = steps[i]
-        sent = [message for message in messages if message.sending_step == i]
-        reports = [effect for effect in step.effects if isinstance(effect, ReportState)]
-        described.append(
-            TraceStep(
-                number=number,
-                time=step.time,
-                node=step.node,
-                input=describer.describe_input(step),
-                effects=truncate_list(_describe_effects(step, sent, describer), MAX_EFFECTS),
-                state_changes=describer.describe_changes(step, MAX_CHANGES, MAX_CHANGE_WIDTH),
-                functions=describer.list_functions(step, MAX_FUNCTIONS, COMMON_FRACTION),
-                rank=list(selected).index(i) + 1,
-                reason=formatter.redact(selected[i]),
-                source=step.source,
-                sent=None if step.cause is None else steps[step.cause].time,
-                cause=None if step.cause is None else numbers.get(step.cause),
-                logged=truncate_list(list(map(describer.describe_report, reports)), MAX_EFFECTS),
-            )
-        )
-    return tuple(described)
-
-
-# Selecting steps
-
-
 def _extend_selection(selected: dict[int, str], candidates: Iterable[tuple[int, str]]) -> None:
     """Add `(step index, reason)` candidates to `selected`, until it has MAX_STEPS entries."""
     for i, reason in candidates:
@@ -281,7 +157,7 @@ def _extend_selection(selected: dict[int, str], candidates: Iterable[tuple[int, 
 def _follow_causes(steps: Sequence[RecordedStep], last: int) -> Iterator[tuple[int, str]]:
     """Yield `(step index, "")` for the chain of message sends that led to step `last`.
 
-    The latest comes first. The empty string means that the trace gives no reason for the step.
+    The latest comes first. The empty string means that the step has no note.
     """
     for _ in range(MAX_CHAIN_LENGTH):
         cause = steps[last].cause
@@ -389,10 +265,10 @@ def _find_value_crossings(
 def _find_rare_steps(
     steps: Sequence[RecordedStep], nodes: set[NodeId], selected: Iterable[int]
 ) -> Iterator[tuple[int, str]]:
-    """Yield the state machine steps that ran rarely executed code, for a trace.
+    """Yield the state machine steps that ran rarely executed code.
 
-    Each item is `(index in steps, "")`, where the empty string is the step's note in the trace. A
-    rare function is ignored if one of the `selected` steps, which the trace already shows, ran it.
+    Each item is `(index in steps, "")`, where the empty string is the step's note. A
+    rare function is ignored if one of the `selected` steps ran it.
     Recent steps come first, with a strong preference for steps that ran on `nodes`.
     """
     call_counts = count_function_calls(steps)
@@ -414,39 +290,3 @@ def _find_rare_steps(
 
 def _changes_state(step: RecordedStep) -> bool:
     return step.kind != START and bool(step.changes)
-
-
-# Describing steps
-
-
-def _describe_effects(
-    step: RecordedStep, sent: Sequence[RecordedMessage], describer: StepDescriber
-) -> list[str]:
-    """Describe a step's effects, except for timers and log entries.
-
-    Consecutive sends of the same message are merged into one description.
-    """
-    format_value = describer.formatter.format
-    descriptions: list[str] = []
-    previous_prefix = ""
-    for i, effect in enumerate(step.effects):
-        if isinstance(effect, Send):
-            to = format_value(effect.to)
-            copies = [message for message in sent if message.effect == i]
-            if copies and all(message.outcome is MessageOutcome.DROPPED for message in copies):
-                to += " (not received)"
-            prefix = f"sends {format_value(effect.message)} to "
-            if prefix == previous_prefix:
-                descriptions[-1] += f", {to}"
-            else:
-                descriptions.append(prefix + to)
-            previous_prefix = prefix
-            continue
-        previous_prefix = ""
-        if isinstance(effect, Persist):
-            descriptions.append(f"writes and syncs {format_value(effect.record)}")
-        elif isinstance(effect, PersistSnapshot | CompactWal):
-            descriptions.append(f"replaces its disk's contents with {format_value(effect.record)}")
-        elif isinstance(effect, CompleteOp | RecordObservation):
-            descriptions.append(describer.describe_client_effect(effect))
-    return descriptions
