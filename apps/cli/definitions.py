@@ -54,12 +54,10 @@ class CommandWithProgram(CommandWithExamples):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the command line in the way that its first argument calls for."""
         ctx.allow_interspersed_args = False
-        ctx.ignore_unknown_options = True
         values, _, _ = self.make_parser(ctx).parse_args(list(args))
         words = values.get(self.arguments[0].name)
         if isinstance(words, tuple) and words and words[0].endswith(YAML_SUFFIXES):
             ctx.allow_interspersed_args = True
-            ctx.ignore_unknown_options = False
         return super().parse_args(ctx, args)
 
 
@@ -243,7 +241,7 @@ def sweep(
 
 @define_command(
     "weaklink init compose.yaml",
-    "weaklink init --openapi openapi.json uvicorn app:app --port {client}",
+    "weaklink init uvicorn app:app --port {client}",
     "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
     cls=CommandWithProgram,
 )
@@ -260,21 +258,15 @@ def sweep(
 )
 @entry_option
 @click.option(
-    "--openapi",
-    metavar="FILE",
-    help="Take operations, properties and credentials from this OpenAPI or Swagger document.",
-)
-@click.option(
     "-o", "--output", type=Path, default="plan.yaml", metavar="FILE", help="The plan to create."
 )
 def init(
     command: tuple[str, ...],
     profiles: tuple[str, ...],
     entry: str,
-    openapi: str | None,
     output: Path,
 ) -> int:
-    """Write a starter plan from a Compose file, an OpenAPI document or a command.
+    """Write a starter plan from a Compose file or a command.
 
     A Compose project is started once, as a private copy. No file is overwritten.
 
@@ -286,12 +278,10 @@ def init(
     from weaklink.apps.cli import init as commands
 
     if command and command[0].endswith(YAML_SUFFIXES):
-        if openapi:
-            raise click.UsageError("--openapi takes a command, not a Compose file")
         return commands.init_compose_plan(command, profiles, output, entry)
     if profiles or entry:
         raise click.UsageError(f"{'--profile' if profiles else '--entry'} needs a Compose file")
-    return commands.init_plan(command, openapi, output)
+    return commands.init_plan(command, output)
 
 
 @extend_command(

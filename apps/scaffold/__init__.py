@@ -1,1 +1,1 @@
-"""Generate a starter plan from a Compose file, an OpenAPI document or a command."""
+"""Generate a starter plan from a Compose file or a command."""

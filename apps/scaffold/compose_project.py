@@ -20,7 +20,7 @@ from weaklink.apps.compose.loader import (
 )
 from weaklink.apps.compose.options import ComposeOptions
 from weaklink.apps.compose.system import count_replicas, find_restart_limits, find_restart_policy
-from weaklink.apps.scaffold.schemas import BLANK
+from weaklink.apps.scaffold.plan_text import BLANK
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import OptionErrors
 

@@ -16,8 +16,7 @@ from weaklink.apps.compose.servers import find_endpoint
 from weaklink.apps.compose.system import count_replicas
 from weaklink.apps.scaffold.compose_project import INCLUSION_HINT, ComposeProject
 from weaklink.apps.scaffold.entry import choose_entry
-from weaklink.apps.scaffold.plan_text import format_comment, format_flow, indent_lines
-from weaklink.apps.scaffold.schemas import BLANK
+from weaklink.apps.scaffold.plan_text import BLANK, format_comment, format_flow, indent_lines
 from weaklink.apps.scaffold.starter_workload import ServiceSummary, format_starter_workload
 from weaklink.harness.base.errors import UserError
 
@@ -179,7 +178,7 @@ def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
     if excluded:
         yield "exclude:  # these cannot be isolated from your machine"
     for name, problem in excluded.items():
-        yield f"  - {format_flow(name)}  {format_comment(problem, width=1000)[0]}"
+        yield f"  - {format_flow(name)}  {format_comment(problem)}"
 
 
 def _replace_external(project: ComposeProject, name: str) -> dict[str, str]:

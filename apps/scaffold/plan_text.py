@@ -5,16 +5,12 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import yaml
 
-from weaklink.apps.scaffold.credentials import PlanCredentials
-from weaklink.apps.scaffold.resources import OperationDraft, PropertyDraft, has_blank
-from weaklink.apps.scaffold.schemas import BLANK
-
-COMMENT_WIDTH = 100
+BLANK = "TODO"  # Marks what the user must fill in.
 _BUILTIN_PLACEHOLDER = re.compile(r"client|node|number|address|data")
 # Placeholders that expand to the addresses of other nodes.
 _PEER_PLACEHOLDER = re.compile(r"peers|members|each_peer|each_member|n\d+")
@@ -92,52 +88,6 @@ def format_template(path: str, command: Sequence[str]) -> str:
     return "\n".join(sections)
 
 
-def format_api_plan(
-    path: str,
-    command: Sequence[str],
-    title: str,
-    operations: Sequence[OperationDraft],
-    properties: Sequence[PropertyDraft],
-    credentials: PlanCredentials,
-) -> str:
-    """Return a plan for the API named `title`, to be saved at `path`."""
-    header = format_header(path).splitlines()
-    if credentials.variables:
-        header += ["#", "# Set these environment variables, or replace them in the requests below."]
-        header += ["# Each run starts a new system, which must accept these credentials."]
-    for name, description in credentials.variables.items():
-        # `init` prints each line that starts with BLANK, so it must not be wrapped.
-        header += format_comment(f"{BLANK}: {name} is {description}", width=1000)
-    header += [line for note in credentials.notes for line in format_comment(note)]
-    header += [f"title: {format_flow(' '.join(title.split()).replace('${', '$${'))}", ""]
-
-    workload = ["workload:"]
-    if credentials.login:
-        workload += ["  login:", *indent_lines(format_entries(credentials.login), 4)]
-    workload += ["  operations:"]
-    enabled = [operation for operation in operations if operation.is_enabled]
-    workload += indent_lines(_format_operations(enabled, credentials), 4)
-    disabled = [operation for operation in operations if not operation.is_enabled]
-    if disabled:
-        workload += ["", "    # More operations are listed at the end of this file."]
-
-    sections = [
-        "\n".join(header),
-        _format_services(command),
-        "\n".join([*workload, ""]),
-        "\n".join([*_format_properties(properties, credentials), ""]),
-        _SERVICE_FAULTS + _FOOTER,
-    ]
-    if disabled:
-        advice = (
-            "To use one of these operations, move it to `operations`. If it deletes a record or "
-            "changes a field that a property reads, adjust that property."
-        )
-        lines = [*format_comment(advice), *_format_operations(disabled, credentials), ""]
-        sections.append("\n".join(lines))
-    return "\n".join(sections)
-
-
 def _format_services(command: Sequence[str]) -> str:
     api = textwrap.indent(_format_command(command), " " * 6)
     return f"system:\n  services:\n    api:\n{api}{_SERVICE_OPTIONS}"
@@ -165,50 +115,10 @@ def _format_command(command: Sequence[str]) -> str:
     return "\n".join([*lines, ""])
 
 
-def _format_operations(
-    operations: Sequence[OperationDraft], credentials: PlanCredentials
-) -> Iterator[str]:
-    for operation in operations:
-        request = credentials.authenticate(operation.request)
-        summary = " ".join(filter(None, (operation.endpoint.summary, operation.note)))
-        if operation.is_enabled:
-            yield from format_comment(summary)
-            if has_blank(operation.request):
-                yield f"# {BLANK}: the document has no value for a part of this request."
-            yield from (f"{operation.name}:", *indent_lines(format_entries(request), 2))
-        else:
-            comment = "".join(f"  {line}" for line in format_comment(summary)[:1])
-            yield f"# {operation.name}: {format_flow(request)}{comment}"
-
-
-def _format_properties(
-    properties: Sequence[PropertyDraft], credentials: PlanCredentials
-) -> Iterator[str]:
-    if any(draft.is_enabled for draft in properties):
-        yield "properties:  # see apps/docs/reference/properties.md"
-    else:
-        yield f"# {BLANK}: add a property. Without one, the plan cannot detect a lost write."
-        yield "# The document has no resource that can be created with example values and read."
-        yield "# properties:  # see apps/docs/reference/properties.md"
-    for draft in sorted(properties, key=lambda draft: not draft.is_enabled):
-        query = credentials.authenticate(draft.query)
-        if draft.is_enabled:
-            yield from indent_lines(format_comment(draft.note), 2)
-            yield from (f"  - name: {draft.name}", "    eventually:")
-            yield from indent_lines(format_entries(query), 6)
-        else:
-            yield f"  # - {format_flow({'name': draft.name, 'eventually': query})}"
-
-
-def format_entries(mapping: Mapping[str, Any]) -> list[str]:
-    """Format a mapping as YAML with one line for each key."""
-    return [f"{key}: {format_flow(value)}" for key, value in mapping.items()]
-
-
-def format_comment(text: str, width: int = COMMENT_WIDTH) -> list[str]:
-    """Format text, which may come from the document, as at most four lines of a comment."""
+def format_comment(text: str) -> str:
+    """Format text, which may come from a Compose file, as a comment on one line."""
     printable = " ".join("".join(char if char.isprintable() else " " for char in text).split())
-    return [f"# {line}" for line in textwrap.wrap(printable, width - 6, max_lines=4)]
+    return f"# {printable}"
 
 
 def indent_lines(lines: Iterable[str], width: int) -> list[str]:

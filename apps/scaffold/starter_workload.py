@@ -6,8 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from weaklink.apps.scaffold.plan_text import format_flow
-from weaklink.apps.scaffold.schemas import BLANK
+from weaklink.apps.scaffold.plan_text import BLANK, format_flow
 
 _PINGS: dict[str, dict[str, object]] = {
     "postgres": {"sql": "select 1"},

@@ -33,17 +33,14 @@ ALIAS_PREFIX = "_project_"
 # The modules of all direct and indirect dependencies, including optional client libraries. Their
 # metadata is slow to read, and missing on remote hosts. A test compares this list with it.
 _DEPENDENCY_MODULES = """
-    PIL _cffi_backend _sodium _yaml aio_pika aiormq aiosmtpd annotated_types anyio asyncmy asyncpg
-    attr attrs bcrypt bson certifi cffi charset_normalizer click cloudpickle contourpy cryptography
-    cycler dask dateutil distributed dns docker dotenv fontTools fsspec gridfs h11 hpack httpcore
-    httpx idna importlib_metadata invoke jinja2 jmespath jsonschema jsonschema_path
-    jsonschema_specifications kazoo kiwisolver lazy_importer lazy_object_proxy locket markdown_it
+    PIL _cffi_backend _sodium _yaml aio_pika aiormq aiosmtpd anyio asyncmy asyncpg attr attrs bcrypt
+    bson certifi cffi charset_normalizer click cloudpickle contourpy cryptography cycler dask
+    dateutil distributed dns docker dotenv fontTools fsspec gridfs h11 hpack httpcore httpx idna
+    importlib_metadata invoke jinja2 jmespath kazoo kiwisolver lazy_importer locket markdown_it
     markupsafe matplotlib mdurl mpl_toolkits msgpack msgspec multidict nacl nats networkx numpy
-    openapi_schema_validator openapi_spec_validator packaging pamqp paramiko partd pathable
-    propcache psutil public pycparser pydantic pydantic_core pydantic_settings pygments pylab
-    pymongo pyparsing redis referencing regex requests rfc3339_validator rich rpds shellingham six
-    sortedcontainers tblib tlz toolz tornado trustme typing_extensions typing_inspection tzdata
-    urllib3 uvloop yaml yarl zict zipp async_timeout
+    packaging pamqp paramiko partd propcache psutil public pycparser pygments pylab pymongo
+    pyparsing redis regex requests rich shellingham six sortedcontainers tblib tlz toolz tornado
+    trustme typing_extensions tzdata urllib3 uvloop yaml yarl zict zipp async_timeout
 """
 RESERVED_MODULES = sys.stdlib_module_names | {"weaklink", *_DEPENDENCY_MODULES.split()}
 

@@ -36,6 +36,7 @@ REMOVED = {
     "that has one.",
     "--native": "To translate a Compose file for the simulator by hand, see "
     "docs/how-to/compose.md#simulate-the-project",
+    "--openapi": "`weaklink init COMMAND` writes a plan with blanks for the requests.",
 }
 
 

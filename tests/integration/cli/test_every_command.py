@@ -56,7 +56,7 @@ CASES = {
     "doctor": Case("", "compiled kernels"),
     "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
     "github": Case("", "Stale read"),
-    "init": Case("--openapi notes-openapi.yaml", "weaklink run"),
+    "init": Case("./server --port {client}", "weaklink run"),
     "list": Case("", "stale"),
     "maelstrom": Case("test -w echo --bin maelstrom/echo.py --time-limit 2 --rate 200", "PASS"),
     "merge": Case("results --results-dir merged", "Stale read", EXIT_FAILED),
@@ -96,7 +96,6 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (directory / "plans").mkdir()
     for name, text in PLANS.items():
         (directory / f"plans/{name}.yaml").write_text(text)
-    shutil.copy(ROOT / "docs/examples/notes-openapi.yaml", directory)
     shutil.copytree(ROOT / "docs/examples/maelstrom", directory / "maelstrom")
     run_case("run", Case("stale", "report.html", EXIT_FAILED), directory)
     assert list(directory.glob("results/latest/anomalies/*.svg"))

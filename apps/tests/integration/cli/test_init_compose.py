@@ -74,11 +74,6 @@ def test_unusable_file_is_an_error_and_no_plan_is_written(file: str, message: st
     assert not PLAN.exists()
 
 
-def test_openapi_document_is_not_taken_for_a_compose_file() -> None:
-    with pytest.raises(UserError, match="init --openapi"):
-        generate_plan(str(ROOT / "docs/examples/notes-openapi.yaml"))
-
-
 def test_options_may_follow_the_compose_file() -> None:
     process = run_cli("init", "profiles.yaml", "--profile", "app", DOCKER_HOST="unix:///none.sock")
     assert "cannot start profiles.yaml to observe its services" in process.stderr
