@@ -96,6 +96,7 @@ IO_BOUNDARY = (
     "weaklink.apps.sweep.admission",
     "weaklink.apps.sweep.progress",
     "weaklink.apps.sweep.search",
+    "weaklink.apps.sweep.sqlite_files",
     "weaklink.apps.compose",
     "weaklink.systems.databases",
     "weaklink.systems.services",

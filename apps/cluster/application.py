@@ -10,17 +10,17 @@ from collections.abc import AsyncIterator
 from functools import cached_property
 from pathlib import Path
 
+from weaklink.apps.checkpoints.adapters import SupportsCheckpoints
+from weaklink.apps.checkpoints.state import ControllerState
+from weaklink.apps.checkpoints.store import CheckpointError
+from weaklink.apps.checkpoints.workspace import CheckpointWorkspace, WorkspaceDirectories
 from weaklink.apps.cluster.interception import InterceptingCluster
 from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.base.file_names import TRUST_DIRECTORY
-from weaklink.harness.contracts.checkpoints import SupportsCheckpoints
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.drivers.live.checkpoint_state import ControllerState
-from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspace
-from weaklink.harness.drivers.live.checkpoints import CheckpointError
 from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
@@ -45,15 +45,12 @@ class ApplicationCluster(InterceptingCluster):
         if config.checkpoint_store and config.restored_checkpoint:
             self._restored_directory = config.checkpoint_store / config.restored_checkpoint
             self._launcher.is_restored = True
+            self._skips_setup = True
 
     async def open(self) -> None:
         if self._config.checkpoint_store:
             self._open_checkpoint_store(self._config.checkpoint_store)
         await super().open()
-
-    async def _open_hosts(self) -> None:
-        self._working_directories.protect(self._list_working_directories(), self._workspace)
-        await self.hosts.open()
 
     async def close(self) -> None:
         with self._checkpoint_cleanup:
@@ -183,12 +180,14 @@ class ApplicationCluster(InterceptingCluster):
                 code=ErrorCode.CHECKPOINT_UNAVAILABLE,
                 errno=error.errno,
             ) from error
+        self._working_directories.keep_real(store)
 
     def _open_workspace(self, workspace: CheckpointWorkspace) -> None:
         assert self._reaper
         self._checkpoint_cleanup.callback(workspace.close)
         workspace.open(self._restored_directory)
         self._workspace = workspace
+        self._working_directories = WorkspaceDirectories(self.run_directory, workspace)
         self._reaper.move_home(workspace.home)
         self._trust_directory = workspace.scratch / TRUST_DIRECTORY
         self._launcher.job_parent = workspace.nodes

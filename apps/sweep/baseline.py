@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.checkpoints.store import CheckpointStore
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.sweep import databases, request_cases, sweep_cases
 from weaklink.apps.sweep.model import ScenarioModel
@@ -25,7 +26,6 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.drivers.live.checkpoints import CheckpointStore
 from weaklink.harness.plan.schema import COMPOSE, Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -16,6 +16,8 @@ from typing import Any
 
 from msgspec import json
 
+from weaklink.apps.checkpoints.file_snapshots import MAX_BYTES
+from weaklink.apps.checkpoints.store import CheckpointError
 from weaklink.apps.compose.container_spec import ContainerProject
 from weaklink.apps.compose.containers import cleanup, helper_main
 from weaklink.apps.compose.containers.engine import engine_errors, make_labels, start_thread
@@ -26,8 +28,6 @@ from weaklink.apps.compose.containers.helper import (
     make_volume_mount,
 )
 from weaklink.apps.compose.containers.layer_digests import LayerDigests
-from weaklink.harness.drivers.live.checkpoints import CheckpointError
-from weaklink.harness.drivers.live.file_snapshots import MAX_BYTES
 from weaklink.harness.drivers.live.hosts.scratch_directory import CLEANUP_HOOK
 from weaklink.harness.history.node_state import NodeId
 

@@ -19,6 +19,7 @@ from typing import Any
 
 from msgspec import json
 
+from weaklink.apps.checkpoints.store import STORE_PREFIX
 from weaklink.apps.compose.containers import helper_main
 from weaklink.apps.compose.containers.engine import (
     NODE_LABEL,
@@ -30,7 +31,6 @@ from weaklink.apps.compose.containers.engine import (
 from weaklink.apps.compose.containers.engine_address import EngineAddress
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.project_imports import make_import_variables
-from weaklink.harness.drivers.live.checkpoints import STORE_PREFIX
 
 NO_PENDING_REQUESTS = b"."  # The controller sends this if it has awaited all of its requests.
 SETTLE_TIME_S = 2.0  # The engine completes a request even if its sender has died.

@@ -27,6 +27,7 @@ SYSTEM_PATHS = (
 )
 ImageBuilder = Callable[[str, Mapping[str, Any]], None]  # Takes a name and Compose's `build`.
 _COPIED_PACKAGES = (
+    "apps/checkpoints",
     "apps/compose",
     "apps/intercept",
     "harness/base",
@@ -35,6 +36,7 @@ _COPIED_PACKAGES = (
     "harness/history",
     "harness/injection",
 )
+_COPIED_MODULES = ("apps/sweep/sqlite_files.py",)
 _EMPTY_TAR = bytes(10240)
 _BUILD_HINT = (
     "The engine needs this image because it cannot use this machine's programs. If it cannot "
@@ -97,6 +99,7 @@ def read_build_context() -> dict[str, bytes]:
     """Return the Dockerfile and the modules that it copies, by their paths."""
     root = _locate_package("weaklink")
     modules = sorted(path for name in _COPIED_PACKAGES for path in (root / name).rglob("*.py"))
+    modules += [root / name for name in _COPIED_MODULES]
     files = {f"weaklink/{path.relative_to(root)}": path.read_bytes() for path in modules}
     dockerfile = Path(__file__).with_name("Dockerfile").read_bytes()
     return {"Dockerfile": dockerfile, "weaklink/__init__.py": b"", **files}

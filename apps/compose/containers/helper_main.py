@@ -222,7 +222,7 @@ def hash_tree(path: str) -> str:
 
 def track_tree(root: str) -> None:
     """Prepare to save snapshots of a directory, which no program is using yet."""
-    from weaklink.harness.drivers.live.file_snapshots import SnapshotWriter
+    from weaklink.apps.checkpoints.file_snapshots import SnapshotWriter
 
     ensure_exists(root)
     _snapshot_writers[root] = SnapshotWriter(Path(root), unused_until_ns=time.time_ns())
@@ -240,7 +240,7 @@ def save_tree(root: str, snapshot: str) -> None:
 
 def restore_tree(root: str, snapshot: str) -> None:
     """Make a directory equal to a snapshot."""
-    from weaklink.harness.drivers.live.file_snapshots import FileSnapshot
+    from weaklink.apps.checkpoints.file_snapshots import FileSnapshot
 
     ensure_exists(root)
     FileSnapshot(Path(snapshot)).restore(Path(root))
@@ -341,7 +341,7 @@ def release(directory: str) -> None:
 
 def find_sqlite_files(roots: list[str], excluded: list[str]) -> dict[str, str]:
     """Return the result of `SqliteFinder.find_versions`."""
-    from weaklink.harness.drivers.live.sqlite_files import SqliteFinder
+    from weaklink.apps.sweep.sqlite_files import SqliteFinder
 
     finder: SqliteFinder = _sqlite_finders.setdefault(roots[0], SqliteFinder(roots, excluded))
     return finder.find_versions()
@@ -349,7 +349,7 @@ def find_sqlite_files(roots: list[str], excluded: list[str]) -> dict[str, str]:
 
 def find_other_files(roots: list[str], excluded: list[str], age_s: float) -> list[str]:
     """Return the names of some recently written files that are no part of an SQLite database."""
-    from weaklink.harness.drivers.live.sqlite_files import is_database_file, list_written_files
+    from weaklink.apps.sweep.sqlite_files import is_database_file, list_written_files
 
     since = time.time() - age_s
     paths = (path for root in roots for path in list_written_files(root, excluded, since))
@@ -359,7 +359,7 @@ def find_other_files(roots: list[str], excluded: list[str], age_s: float) -> lis
 
 def inspect_container(mounts: list[str], age_s: float) -> tuple[list[str], list[str]]:
     """Return the SQLite files written outside `mounts` in this PID namespace, and its programs."""
-    from weaklink.harness.drivers.live.sqlite_files import find_written_databases
+    from weaklink.apps.sweep.sqlite_files import find_written_databases
 
     programs = set()
     for pid in filter(str.isdecimal, os.listdir("/proc")):
@@ -373,7 +373,7 @@ def send_sqlite_file(stream: socket.socket, path: str) -> None:
     """Send a consistent copy of a database's files. Each follows a line with its size."""
     import tempfile
 
-    from weaklink.harness.drivers.live.sqlite_files import FILE_SUFFIXES, copy_database
+    from weaklink.apps.sweep.sqlite_files import FILE_SUFFIXES, copy_database
 
     with tempfile.TemporaryDirectory(dir="/run") as directory:
         copy_database(path, f"{directory}/copy")

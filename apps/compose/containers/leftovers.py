@@ -18,10 +18,10 @@ from urllib.parse import unquote
 
 from msgspec import Struct
 
+from weaklink.apps.checkpoints.store import STORE_PREFIX
 from weaklink.apps.compose.containers import engine
 from weaklink.apps.compose.containers.cleanup import remove_project
 from weaklink.apps.compose.containers.engine_address import find_engine_address
-from weaklink.harness.drivers.live.checkpoints import STORE_PREFIX
 from weaklink.harness.history.formatting import pluralize
 
 FIRST_HELPER_TIMEOUT_S = 600  # A project that is this new may be about to start its first helper.

@@ -77,7 +77,7 @@ class ContainerStartup(StartupSequence):
             elif name in self._nodes:
                 await self._start_node(self._nodes[name])
                 await self._network.relay_undeclared_ports(name)
-            elif self._is_restored:
+            elif self._skips_setup:
                 pass  # The checkpoint has the results of jobs and setup tasks.
             elif name in self._project.containers:
                 await self._complete_job(name)

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.checkpoints.store import CheckpointError
 from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.effects.records import ChangeKind, Effects, RowChange, TableKey
 from weaklink.apps.sweep.scenario.gate_queue import RequestGroup
@@ -32,7 +33,6 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live.checkpoints import CheckpointError
 
 # A test has its own timeouts, so the jobs of one write get only this long before the next write.
 COMMAND_PAUSE = 300 * MS

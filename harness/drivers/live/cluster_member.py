@@ -24,7 +24,7 @@ class ClusterMember:
         self.name = name
         self.host = host
         self.directory = host.node_directory(name)
-        self.log_directory = self.directory  # A run with checkpoints moves only `directory`.
+        self.log_directory = self.directory  # It stays if a cluster moves `directory`.
         self.log_path = f"{self.log_directory}/node.log"
         self.stop_signal = signal.SIGTERM  # Requests a graceful shutdown.
         self.process: ProcessHandle | None = None

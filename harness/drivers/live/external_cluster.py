@@ -115,6 +115,7 @@ class ExternalCluster(LiveCluster):
     _working_directories_class = WorkingDirectories
     _launcher_class = ExternalLauncher
     _startup_class = StartupSequence
+    _skips_setup = False  # Whether the nodes' files already have the effects of the jobs.
     _quiet_period_s = 10.0  # A program's dump has no log, and its backlog may move in bursts.
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
@@ -142,9 +143,7 @@ class ExternalCluster(LiveCluster):
         self._restarter = AutoRestarter(self._supervisor, self._restart_after_exit)
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
         self.run_directory = directory
-        self._working_directories = self._working_directories_class(
-            directory, config.checkpoint_store
-        )
+        self._working_directories = self._working_directories_class(directory)
         self._reset_counts: dict[str, int] = {}  # Of connections, by the tag of the active fault.
         self._monitored_starts: list[ClusterMember] = []
         self._starting_nodes: set[NodeId] = set()  # Restarted, and not yet accepting connections.
@@ -184,7 +183,7 @@ class ExternalCluster(LiveCluster):
             self._supervisor,
             self._launcher,
             self._probe,
-            is_restored=bool(self._config.restored_checkpoint),
+            skips_setup=self._skips_setup,
         )
         await startup.run(self._nodes, self._job_host)
         self.network.share_ports()

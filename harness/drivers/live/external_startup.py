@@ -35,19 +35,19 @@ class StartupSequence:
         launcher: ExternalLauncher,
         probe: ReadinessProbe,
         *,
-        is_restored: bool = False,
+        skips_setup: bool = False,
     ) -> None:
         self._system = system
         self._network = network
         self._supervisor = supervisor
         self._launcher = launcher
         self._probe = probe
-        self._is_restored = is_restored
+        self._skips_setup = skips_setup
 
     async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
         """Start the nodes, one-off jobs and setup tasks in dependency order, and wait for them.
 
-        Jobs run on `job_host`. After a restore, only the nodes start.
+        Jobs run on `job_host`. With `skips_setup`, only the nodes start.
 
         Raises:
             InfrastructureError: If a node, job or task fails or times out.
@@ -56,7 +56,7 @@ class StartupSequence:
         setup_tasks = system.setup_tasks if isinstance(system, SupportsSetupTasks) else ()
         for stage in system.startup_stages():
             members = [nodes[name] for name in stage if name in nodes]
-            if self._is_restored:
+            if self._skips_setup:
                 await self._start_nodes(members)
                 continue
 

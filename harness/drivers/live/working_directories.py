@@ -19,7 +19,6 @@ from typing import NamedTuple
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspace
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.child_env import child_environment, set_directory_copies
 from weaklink.harness.drivers.live.hosts.libc import LIBC, call_libc
@@ -45,20 +44,20 @@ class WorkingDirectories:
         notes: What the user must know about directories that had to be copied.
     """
 
-    def __init__(self, run_dir: Path, checkpoint_store: Path | None = None) -> None:
-        """Prepare to protect directories. The two given ones stay real, even inside those."""
-        self._kept = [path.resolve() for path in (run_dir, checkpoint_store) if path]
+    def __init__(self, run_dir: Path) -> None:
+        self._kept = [run_dir.resolve()]
         self._run_dir = run_dir.resolve()
         self._mounts = ExitStack()
         self.notes: list[RunNote] = []
 
-    def protect(
-        self, directories: Collection[str], workspace: CheckpointWorkspace | None = None
-    ) -> None:
+    def keep_real(self, directory: Path) -> None:
+        """Exempt a directory from a later `protect`, as the run's own directory always is."""
+        self._kept.append(directory.resolve())
+
+    def protect(self, directories: Collection[str]) -> None:
         """Keep the run's processes from changing `directories`, which are resolved paths.
 
-        Call this in the run's thread, before any process starts. A `workspace` stores the changes,
-        and may already have those of a checkpoint.
+        Call this in the run's thread, before any process starts.
 
         Raises:
             InfrastructureError: If a directory is missing or cannot be protected.
@@ -70,15 +69,9 @@ class WorkingDirectories:
         if not paths:
             return
 
-        if workspace:
-            store = ChangeStorage(workspace.cwd_changes, workspace.scratch, self._kept)
-        else:
-            # The run's temporary directory is removed even if the controller is killed.
-            temporary = Path(child_environment()["TMPDIR"]).resolve()
-            hidden = Path(tempfile.mkdtemp(prefix=".cwd-", dir=temporary))
-            store = ChangeStorage(hidden, hidden, [*self._kept, temporary])
+        store = self._create_storage()
         if not self._mount_overlays(paths, store):
-            _check_changes_used(
+            self._check_storage(
                 store, {store.changes / path.parts[1] for path in paths if path.name}
             )
             set_directory_copies({str(path): str(self._copy(path, store)) for path in paths})
@@ -92,6 +85,15 @@ class WorkingDirectories:
         """Return those of `directories` that need an overlay or a copy."""
         return _find_outermost(map(Path, directories))
 
+    def _create_storage(self) -> ChangeStorage:
+        # The run's temporary directory is removed even if the controller is killed.
+        temporary = Path(child_environment()["TMPDIR"]).resolve()
+        hidden = Path(tempfile.mkdtemp(prefix=".cwd-", dir=temporary))
+        return ChangeStorage(hidden, hidden, [*self._kept, temporary])
+
+    def _check_storage(self, store: ChangeStorage, used: Collection[Path]) -> None:
+        """Let a subclass whose storage is not new check which of its entries are `used`."""
+
     def _mount_overlays(self, paths: Collection[Path], store: ChangeStorage) -> bool:
         """Mount overlays with their data in `store`, and return whether that was possible."""
         if not unshare.has_private_mounts():
@@ -104,7 +106,7 @@ class WorkingDirectories:
             with suppress(OSError), ExitStack() as mounts:
                 mounts.callback(os.chdir, project)
                 _overlay_directories(directories, store, mounts)
-                _check_changes_used(
+                self._check_storage(
                     store, {store.changes / _name_upper(path) for path in directories}
                 )
                 os.chdir(project)  # The thread is still in the directory under the overlay.
@@ -137,7 +139,7 @@ class WorkingDirectories:
         copy = store.changes / source.relative_to(source.anchor)
         copier = _DirectoryCopier(lambda path: path in store.kept or self._is_excluded(path))
         try:
-            if not copy.exists():  # Otherwise it was restored.
+            if not copy.exists():  # Otherwise an earlier run has left it.
                 copier.copy(source, copy)
         except OSError as error:
             raise _make_error(str(source), f"it cannot be copied: {error}") from None
@@ -246,17 +248,6 @@ def _overlay_directories(
 def _name_upper(directory: Path) -> str:
     """Return the name under which every run stores the changes to a directory."""
     return hashlib.sha256(os.fsencode(directory)).hexdigest()[:16]
-
-
-def _check_changes_used(store: ChangeStorage, used: Collection[Path]) -> None:
-    """Raise InfrastructureError if the programs would not see some restored changes."""
-    if store.changes == store.scratch:  # The run has no checkpoints.
-        return
-    if any(os.listdir(path) for path in store.changes.iterdir() if path not in used):
-        raise InfrastructureError(
-            "the links or mounts in `cwd` have changed since the checkpoint was saved",
-            code=ErrorCode.CHECKPOINT_UNAVAILABLE,
-        )
 
 
 def _find_links(directory: Path, is_excluded: Callable[[Path], bool]) -> Iterator[Path]:

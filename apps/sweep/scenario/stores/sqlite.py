@@ -24,8 +24,8 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     name_columns,
     quote_identifier,
 )
+from weaklink.apps.sweep.sqlite_files import SqliteFinder, copy_database
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
-from weaklink.harness.drivers.live.sqlite_files import SqliteFinder, copy_database
 
 _LIST_TABLES = """
 select name from sqlite_master where type = 'table' and name not glob 'sqlite_*' order by 1

@@ -16,11 +16,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.checkpoints.store import CheckpointStore
 from weaklink.apps.compose.containers.cluster import ContainerCluster
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
-from weaklink.harness.drivers.live.checkpoints import CheckpointStore
 from weaklink.harness.runner.building.build import load_plan
 
 

@@ -11,10 +11,10 @@ import yaml
 
 from apps.tests.support.compose_files import build_compose_system, require_compose
 from tests.support.options import option_errors
+from weaklink.apps.checkpoints.store import CheckpointError
 from weaklink.apps.compose.container_spec import StartCondition
 from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
 from weaklink.apps.compose.system import ComposeSystem
-from weaklink.harness.drivers.live.checkpoints import CheckpointError
 
 FILE = Path("compose.yaml")
 SHOP = {

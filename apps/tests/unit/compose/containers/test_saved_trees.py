@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.apps.checkpoints.file_snapshots import FileSnapshot, SnapshotWriter
 from weaklink.apps.compose.containers.helper_main import hash_tree
-from weaklink.harness.drivers.live.file_snapshots import FileSnapshot, SnapshotWriter
 
 pytestmark = pytest.mark.linux
 

@@ -14,13 +14,13 @@ from urllib.request import ProxyHandler, build_opener
 
 from msgspec.structs import replace
 
+from weaklink.apps.checkpoints.store import CheckpointError, CheckpointStore
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
-from weaklink.harness.drivers.live.checkpoints import CheckpointError, CheckpointStore
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.runner.building.build import load_plan
 

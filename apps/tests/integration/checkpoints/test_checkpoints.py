@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.drivers.live.checkpoints import CheckpointStore
+from weaklink.apps.checkpoints.store import CheckpointStore
 
 pytestmark = [pytest.mark.live, pytest.mark.linux]
 needs_namespaces = pytest.mark.needs("network isolation")

@@ -9,13 +9,17 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from weaklink.harness.drivers.live.file_snapshots import FileSnapshot, SnapshotWriter
+from weaklink.apps.checkpoints.file_snapshots import FileSnapshot, SnapshotWriter
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.libc import LIBC, call_libc
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory, remove_tree
+from weaklink.harness.drivers.live.working_directories import ChangeStorage, WorkingDirectories
 
 # A smaller checkpoint is restored to memory, where a database's recovery syncs its files for free.
 MAX_MEMORY_BYTES = 256 * 10**6
@@ -101,3 +105,22 @@ class CheckpointWorkspace:
         remove_tree(self.scratch)  # The previous run may have been killed.
         self.scratch.mkdir()
         self._cleanup.callback(remove_tree, self.scratch)
+
+
+class WorkspaceDirectories(WorkingDirectories):
+    """Stores the changes to `cwd` in a workspace, which may already have those of a checkpoint."""
+
+    def __init__(self, run_dir: Path, workspace: CheckpointWorkspace) -> None:
+        super().__init__(run_dir)
+        self._workspace = workspace
+
+    def _create_storage(self) -> ChangeStorage:
+        return ChangeStorage(self._workspace.cwd_changes, self._workspace.scratch, self._kept)
+
+    def _check_storage(self, store: ChangeStorage, used: Collection[Path]) -> None:
+        """Raise InfrastructureError if the programs would not see some restored changes."""
+        if any(os.listdir(path) for path in store.changes.iterdir() if path not in used):
+            raise InfrastructureError(
+                "the links or mounts in `cwd` have changed since the checkpoint was saved",
+                code=ErrorCode.CHECKPOINT_UNAVAILABLE,
+            )

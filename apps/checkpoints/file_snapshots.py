@@ -20,7 +20,7 @@ from typing import BinaryIO
 
 from msgspec import Struct, msgpack
 
-from weaklink.harness.drivers.live.checkpoints import CheckpointError
+from weaklink.apps.checkpoints.store import CheckpointError
 
 MAX_BYTES = 2 * 10**9  # For the data of one tree, and for the blocks of all its snapshots.
 BLOCK_BYTES = 128 << 10

@@ -1,4 +1,4 @@
-"""Checkpoints: copies of a cluster's state, from which other runs start."""
+"""The directory that holds checkpoints."""
 
 from __future__ import annotations
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.live import file_snapshots
-from weaklink.harness.drivers.live.checkpoints import CheckpointError
-from weaklink.harness.drivers.live.file_snapshots import BLOCK_BYTES, FileSnapshot, SnapshotWriter
+from weaklink.apps.checkpoints import file_snapshots
+from weaklink.apps.checkpoints.file_snapshots import BLOCK_BYTES, FileSnapshot, SnapshotWriter
+from weaklink.apps.checkpoints.store import CheckpointError
 
 pytestmark = pytest.mark.linux
 
