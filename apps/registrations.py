@@ -56,10 +56,6 @@ FAULTS = {
 EXTERNAL_SYSTEMS = {"compose": "weaklink.apps.compose.system:ComposeSystem"}
 SYSTEM_TRAITS = {"compose": "weaklink.apps.compose.traits:COMPOSE_TRAITS"}
 DRIVER_PROVIDERS = {"process-sim": "weaklink.apps.simulation.provider:PROVIDER"}
-BACKENDS = {
-    "containers": "weaklink.apps.compose.containers.cluster:ContainerCluster",
-    "simulated": "weaklink.apps.simulation.backend.cluster:SimulatedProcessCluster",
-}
 
 # Connections
 

@@ -1,21 +1,30 @@
 """Decide which runs need the cluster of an application.
 
-Every live run of external programs imports this module, so it imports the cluster lazily.
+Every live run of external programs imports this module, so it imports the clusters lazily.
 """
 
 from __future__ import annotations
 
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.external_system import SupportsOwnHosts
 from weaklink.harness.contracts.nemesis import ConnectionFault, ResetConnections
 from weaklink.harness.drivers.live.cluster_selection import ClusterSelector
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 
 
 class ApplicationClusterSelector(ClusterSelector):
-    """Selects `ApplicationCluster`. The back ends of this package extend it in any case."""
+    """Selects `ApplicationCluster`, or its subclass for the simulator or for containers."""
 
     def select_cluster_class(self, config: DriverConfig) -> type[ExternalCluster] | None:
+        if config.hosts == "simulated":
+            from weaklink.apps.simulation.backend.cluster import SimulatedProcessCluster
+
+            return SimulatedProcessCluster
+        if isinstance(config.system, SupportsOwnHosts) and config.system.hosts_kind == "containers":
+            from weaklink.apps.compose.containers.cluster import ContainerCluster
+
+            return ContainerCluster
         if _needs_application_cluster(config):
             from weaklink.apps.cluster.application import ApplicationCluster
 

@@ -552,7 +552,7 @@ class SupportsOwnHosts(Protocol):
     """A system that brings its own hosts, so that the plan's `hosts` does not apply.
 
     Attributes:
-        hosts_kind: The name of the live driver's back end for these hosts.
+        hosts_kind: Tells a `ClusterSelector` of the live driver which hosts these are.
     """
 
     hosts_kind: str

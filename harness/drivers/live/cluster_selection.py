@@ -6,15 +6,11 @@ from typing import Protocol
 
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
-
-# The back ends for further kinds of hosts, by `HostGroup.kind`. Each is a subclass of
-# `ExternalCluster` that creates its own hosts, network and disks.
-BACKENDS = ExtensionPoint[type[LiveCluster]]("BACKENDS")
 
 
 class ClusterSelector(Protocol):
@@ -39,11 +35,7 @@ def _select_external_cluster(config: DriverConfig) -> type[LiveCluster]:
 
 def select_cluster_class(config: DriverConfig) -> type[LiveCluster]:
     """Return the class that runs the configuration's kind of system on its kind of hosts."""
-    if isinstance(config.hosts, str) and config.hosts in BACKENDS:
-        return BACKENDS[config.hosts]
     match config.system:
-        case SupportsOwnHosts():
-            return BACKENDS[config.system.hosts_kind]
         case ExternalSystem():
             return _select_external_cluster(config)
         case StdioSystem():

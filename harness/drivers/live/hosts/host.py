@@ -284,7 +284,7 @@ class HostGroup(Protocol):
     """All hosts of a run.
 
     Attributes:
-        kind: "local", "namespaces", "ssh", or the name of a registered back end.
+        kind: "local", "namespaces", "ssh", or a name that another back end chooses.
         capabilities: What the hosts provide.
         token: A short run ID, used in the names of resources that the run creates on hosts.
         controller_host: The controller's host. Nodes reach the controller at its address.
