@@ -1,5 +1,10 @@
 # The names in `registrations.PUBLIC_NAMES`, for type checkers.
 
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from weaklink.apps.cluster.client import Cluster as Cluster
 from weaklink.apps.services.workload.users.api import (
     Indeterminate as Indeterminate,
     Rejected as Rejected,
@@ -20,3 +25,8 @@ from weaklink.apps.sweep.events import (
 )
 from weaklink.apps.sweep.report.sweep_report import CaseReport as CaseReport
 from weaklink.apps.sweep.result import SweepResult as SweepResult
+
+# The harness's function, which returns this package's subclass.
+def start(
+    plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
+) -> Cluster: ...

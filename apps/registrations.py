@@ -60,6 +60,11 @@ DRIVER_PROVIDERS = {"process-sim": "weaklink.apps.simulation.provider:PROVIDER"}
 # Connections
 
 CLUSTER_SELECTORS = {"application": "weaklink.apps.cluster.selection:ApplicationClusterSelector"}
+AUXILIARY_SERVICES = {"stub": "weaklink.apps.services.stubs.options:StubService"}
+SUBCLASSES = {
+    "BaseCluster": "weaklink.apps.cluster.client:Cluster",
+    "ClusterSession": "weaklink.apps.cluster.session:ApplicationSession",
+}
 
 
 # Results, reports and searches

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
-from weaklink.harness.cluster.client import Cluster
+from weaklink.harness.cluster.client import BaseCluster
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan, load_system
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
@@ -56,7 +56,7 @@ def run(
 
 def start(
     plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
-) -> Cluster:
+) -> BaseCluster:
     """Start a plan's system, so that a test can send requests to it and inject faults.
 
     The plan needs only a `system`. Its workload, faults and checks are ignored. The system runs
@@ -77,6 +77,8 @@ def start(
         InfrastructureError: If the nodes cannot be started.
     """
     __tracebackhide__ = True
+    from weaklink.harness.cluster.public import Cluster
+
     source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
     return Cluster(*load_system(source, overrides), disk_faults=disk_faults)
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from weaklink.harness.cluster.client import Cluster
+    from weaklink.harness.cluster.client import BaseCluster
     from weaklink.harness.store.run_result import RunResult
 
 
@@ -34,7 +34,7 @@ class WeaklinkFixture:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self.clusters: list[Cluster] = []
+        self.clusters: list[BaseCluster] = []
 
     def __call__(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> RunResult:
         """Run a plan, and fail the test if a verdict is unexpected or unknown.
@@ -59,7 +59,7 @@ class WeaklinkFixture:
 
     def start(
         self, plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
-    ) -> Cluster:
+    ) -> BaseCluster:
         """Start a plan's system, which is stopped when the test ends.
 
         The test fails if a node crashes unexpectedly. A failed test's report includes the faults
@@ -98,7 +98,7 @@ def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
     fixture.close()
 
 
-def _open_clusters(item: pytest.Item) -> list[Cluster]:
+def _open_clusters(item: pytest.Item) -> list[BaseCluster]:
     """Return the running clusters that a test started, or received from any of its fixtures."""
     module = sys.modules.get("weaklink.harness.cluster.client")  # Most tests never import it.
     if module is None:
@@ -107,7 +107,9 @@ def _open_clusters(item: pytest.Item) -> list[Cluster]:
     for value in getattr(item, "funcargs", {}).values():
         if issubclass(type(value), WeaklinkFixture):
             clusters += value.clusters
-        elif type(value) is module.Cluster:  # `isinstance` would evaluate lazy proxies.
+        elif issubclass(
+            type(value), module.BaseCluster
+        ):  # `isinstance` would evaluate lazy proxies.
             clusters.append(value)
     return [cluster for cluster in dict.fromkeys(clusters) if not cluster.is_closed]
 

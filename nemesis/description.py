@@ -8,7 +8,6 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.apps.intercept.step_fault import StepOptions
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.grudges import describe_grudge
 from weaklink.harness.contracts.nemesis import CLIENTS, QUORUM_SAFE, TRIGGER_NODE, resolve_count
@@ -69,8 +68,8 @@ class FaultDescriber:
             options: The fault's options, with the names of services expanded.
             default_duration: The duration that this type of fault has by default, if any.
         """
-        if isinstance(options, StepOptions):
-            return [f"Once: {options.to_fault().describe()}."]
+        if own_description := options.describe():
+            return [own_description]
         start = self._describe_start(options)
         alternatives = target.list_alternatives(options.effective_targets())
         actions = [self._describe_action(options, alternative) for alternative in alternatives]

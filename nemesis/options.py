@@ -34,6 +34,10 @@ class FaultOptions(ScheduleOptions):
         """
         return "one" if self.trigger is UNSET else TRIGGER_NODE
 
+    def describe(self) -> str:
+        """Return a sentence for `validate --explain`, or "" to derive one from the schedule."""
+        return ""
+
     def effective_schedule(self) -> ScheduleOptions:
         """Return when the fault is injected."""
         return self

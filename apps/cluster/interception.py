@@ -32,6 +32,7 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     ConnectionFault,
     ExternalSystemAction,
+    PowerFailure,
     ResetConnections,
 )
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
@@ -114,10 +115,14 @@ class InterceptingCluster(StubCluster):
     async def _open_interception(self) -> None:
         config = self._config
         services = {node: name for name, nodes in self.system.services.items() for node in nodes}
+        # With `disk_faults`, a test may add faults at syncs and renames.
+        has_disk_steps = (
+            config.has_unplanned_faults and PowerFailure in config.nemesis.required_actions
+        )
         self.network.interception.open(
             services,
             self._on_interception_report,
-            tracks_code=config.records_steps or config.has_disk_steps,
+            tracks_code=config.records_steps or has_disk_steps,
         )
         if self.stubs.certificate:
             self.network.interception.terminate_tls(self.stubs.certificate)

@@ -37,7 +37,7 @@ def _needs_application_cluster(config: DriverConfig) -> bool:
         return True
     if config.records_steps:
         return True
-    if isinstance(config.system, MultiServiceSystem) and config.system.stubs:
+    if isinstance(config.system, MultiServiceSystem) and config.system.auxiliaries:
         return True
     if config.has_unplanned_faults:  # A test may ask for any fault.
         return True

@@ -9,6 +9,7 @@ from weaklink.apps.cluster.launcher import ApplicationLauncher
 from weaklink.apps.cluster.network import APPLICATION_NETWORKS, ApplicationNetwork
 from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, SupportsStubCalls
+from weaklink.apps.services.stubs.options import CA_FILE_PLACEHOLDER
 from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.file_names import TRUST_DIRECTORY
@@ -83,7 +84,8 @@ class StubCluster(ExternalCluster):
         assert isinstance(self.system, MultiServiceSystem)
         authority.export(self._trust_directory)
         self._launcher.trust_directory = str(self._trust_directory)
-        self.system.ca_file = str(self._trust_directory / CA_FILE)
+        ca_file = str(self._trust_directory / CA_FILE)
+        self.system.auxiliary_placeholders = {CA_FILE_PLACEHOLDER: ca_file}
 
     def _issue_certificate(self, stubs: Sequence[NodeId]) -> RunCertificate:
         hosts = (host for node in stubs for host in self.network.list_host_names(node))

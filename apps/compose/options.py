@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
+from weaklink.apps.services.stubs.options import StubService
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import (
     EnvironmentValue,
@@ -21,7 +22,7 @@ from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.services.client_config import ClientOptions
 from weaklink.systems.services.program_options import DumpOptions, HealthcheckOptions, RoleOptions
-from weaklink.systems.services.service_options import OneshotRequest, Replicas, StubService
+from weaklink.systems.services.service_options import OneshotRequest, Replicas
 
 Port = Annotated[int, Meta(ge=1, le=65_535)]
 RestartPolicy = Literal["always", "no"] | bool

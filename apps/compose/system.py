@@ -36,11 +36,13 @@ from weaklink.apps.compose.loader import (
 from weaklink.apps.compose.naming import group_services, name_nodes, to_service_name
 from weaklink.apps.compose.options import ComposeOptions, ContainerService
 from weaklink.apps.compose.servers import Endpoint, find_endpoint, find_project_logins
-from weaklink.apps.services.stubs.calls import (
-    CA_FILE,
+from weaklink.apps.services.stubs.calls import CA_FILE
+from weaklink.apps.services.stubs.options import (
+    CA_FILE_PLACEHOLDER,
     CERTIFIABLE_HOST,
     HTTP_STUB_PORTS,
     SMTP_STUB_PORTS,
+    StubService,
 )
 from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.durations import SECOND
@@ -86,7 +88,7 @@ from weaklink.systems.services.group import ServiceGroup
 from weaklink.systems.services.placeholders import empty_placeholders
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOptions
-from weaklink.systems.services.service_options import OneshotRequest, StubService
+from weaklink.systems.services.service_options import OneshotRequest
 
 COMMON_SMTP_PORTS = (25, 465, 587, 1025, 2525)
 MIN_STARTUP_TIMEOUT = 60 * SECOND
@@ -204,7 +206,9 @@ class ComposeSystem(ServiceGroup, SupportsContainers, SupportsDriverCheck):
         )
         self.node_settings = replace(self.node_settings, share_localhost=False)
         self.capabilities = replace(self.capabilities, unsupported_actions=_UNSUPPORTED_ACTIONS)
-        self.ca_file = f"{CONTAINER_TRUST_DIRECTORY}/{CA_FILE}"
+        self.auxiliary_placeholders = {
+            CA_FILE_PLACEHOLDER: f"{CONTAINER_TRUST_DIRECTORY}/{CA_FILE}"
+        }
         self.container_project = layout.derive_project(self)
 
     def check_driver(self, plan: Plan) -> Iterator[OptionError]:
@@ -454,9 +458,10 @@ class _Layout:
         nodes: dict[str, list[NodeId]] = {}
         for member, service in self._service_of.items():
             nodes.setdefault(service, []).extend(self._nodes[member])
+        has_tls_stub = any(stub.tls or stub.hosts for stub in self._stubs.values())
         placeholders = empty_placeholders(
             {service: members for service, members in nodes.items() if service not in self.jobs},
-            has_tls_stub=any(stub.tls or stub.hosts for stub in self._stubs.values()),
+            [CA_FILE_PLACEHOLDER] if has_tls_stub else [],
         )
 
         adapters: dict[str, ExternalSystem] = {}

@@ -11,7 +11,8 @@ import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from weaklink.apps.services.stubs.calls import CA_FILE, CERTIFIABLE_HOST
+from weaklink.apps.services.stubs.calls import CA_FILE
+from weaklink.apps.services.stubs.options import CERTIFIABLE_HOST
 from weaklink.harness.base.errors import UserError
 
 JAVA_TRUST_STORE = "ca.p12"

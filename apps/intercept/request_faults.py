@@ -14,9 +14,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import AFFECTED_REQUEST_F, WATCH, Op, observation
 
 BROKEN_CONNECTION_F = "broken-connection"
-# Marks an injected response to a client. Responses to nodes lack it, because a node could pass it
-# on to a client after the operation has had an effect.
-INJECTED_RESPONSE_HEADER = "weaklink-injected"
 # Marks a client's request that its operation declares as retried, so that a sweep repeats it.
 REPEATABLE_REQUEST_HEADER = "weaklink-repeatable"
 

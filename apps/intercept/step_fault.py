@@ -181,6 +181,10 @@ class StepOptions(FaultOptions, kw_only=True):
             grace_period=self.grace_period or DEFAULT_GRACE_PERIOD,
         )
 
+    def describe(self) -> str:
+        """Return a sentence that names the step and the effect."""
+        return f"Once: {self.to_fault().describe()}."
+
     def effective_targets(self) -> Any:
         """Return the node that the driver reports with the step."""
         return TRIGGER_NODE

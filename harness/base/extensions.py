@@ -67,3 +67,8 @@ class ExtensionPoint(LazyRegistry[T]):
                     )
                 import_paths[name] = import_path
         super().__init__(import_paths)
+
+
+def find_subclass(base: type[T]) -> type[T]:
+    """Return the subclass that the table `SUBCLASSES` has under a class's name, or else `base`."""
+    return ExtensionPoint[type[T]]("SUBCLASSES").get(base.__name__, base)

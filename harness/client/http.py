@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 import httpx
 from msgspec import UNSET, Struct
 
-from weaklink.apps.intercept.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.json_errors import describe_lone_surrogate
@@ -51,6 +50,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddress,
     format_client_error,
 )
+from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, ok
 
 REDIRECT_STATUSES = (301, 302, 307, 308)

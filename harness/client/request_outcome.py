@@ -15,7 +15,6 @@ import httpx
 from msgspec import UNSET, Struct, to_builtins
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.client.envelope import find_error_condition
 from weaklink.harness.client.http_session import find_redirect_path
@@ -28,6 +27,7 @@ from weaklink.harness.client.response import (
     classify_response,
 )
 from weaklink.harness.contracts.external_system import format_client_error
+from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import FAIL, INFO, OK, Op
 from weaklink.harness.history.operation_report import SUSPECTED_ERROR, OperationReport
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Any, Protocol
 
 from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.client.requests import QueryResult, ServiceRequest, StubQuery
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 
 
@@ -48,33 +47,30 @@ class RequestTarget(Struct, frozen=True):
     capture_command: Callable[[list[str]], Awaitable[CommandResult]]
 
 
-class QueryableStub(Protocol):
-    """A stub service, whose calls a property can select."""
+class AuxiliarySystem(ExternalSystem):
+    """The adapter of a service that is not under test, and gets only the requests that name it.
 
-    name: str
+    Attributes:
+        request_kinds: The protocols that it accepts.
+        placeholder_names: The placeholders that it adds for other services, besides its URL.
+    """
 
-    @property
-    def routes(self) -> Collection[str]:
-        """The names of its routes, such as "POST /charges"."""
-        ...
-
-    def run_stub_query(self, query: StubQuery, placeholders: Mapping[str, Any]) -> QueryResult:
-        """Return the calls that `query` selects."""
-        ...
+    request_kinds: Collection[RequestKind] = ()
+    placeholder_names: Collection[str] = ()
 
 
 class MultiServiceSystem(ExternalSystem):
     """A system of services, to which a workload can send its own requests.
 
     Attributes:
-        stubs: The stub services, by name.
+        auxiliaries: The auxiliary services, by name.
         placeholder_names: The keys of `url_placeholders`, which are known before the addresses.
-        ca_file: The value of the placeholder `{ca_file}`, if a stub uses TLS. The driver sets it.
+        auxiliary_placeholders: The values of the auxiliaries' placeholders, set by the driver.
     """
 
-    stubs: Mapping[str, QueryableStub]
+    auxiliaries: Mapping[str, AuxiliarySystem]
     placeholder_names: Collection[str]
-    ca_file = ""
+    auxiliary_placeholders: Mapping[str, str] = {}
 
     @abstractmethod
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:

@@ -13,12 +13,8 @@ from contextlib import ExitStack, suppress
 from itertools import count
 from multiprocessing.connection import Connection
 from types import TracebackType
-from typing import Any
+from typing import Any, Self
 
-from msgspec.structs import replace
-
-from weaklink.apps.intercept.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
-from weaklink.apps.services.stubs.calls import StubCalls, SupportsStubCalls
 from weaklink.harness.base.durations import MS, SECOND, format_duration, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -28,8 +24,8 @@ from weaklink.harness.base.errors import (
     WeaklinkError,
     suggest_spelling,
 )
-from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.harness.base.project_imports import make_import_variables
+from weaklink.harness.client.services import AuxiliarySystem
 from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, SessionCall, SessionReply
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -55,15 +51,10 @@ LOG_TAIL_LINES = 10  # Per node, in a failure summary.
 POLL_INTERVAL = 100 * MS  # How often `Cluster.run` evaluates an `until` condition.
 POLL_BACKOFF_DIVISOR = 100  # The interval grows to this fraction of the time waited.
 LIVE_UNTIL_TIMEOUT = 60 * SECOND
-HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability", "count")
-STEP_NOT_REACHED_HINT = (
-    "Cause the request, and wait for it, inside the `with` block. Check that its label is right, "
-    "as `weaklink sweep --list` shows it, and that the server could give the error there"
-)
 STOP_TIMEOUT_S = 20.0  # After this, the server is killed, and its reaper kills the nodes.
 
 
-class Cluster(FaultInjector):
+class BaseCluster(FaultInjector):
     """A running system, live or simulated, into which a test can inject faults.
 
     `weaklink.start` creates it. Use it as a context manager, or call `close`. The context manager
@@ -129,7 +120,9 @@ class Cluster(FaultInjector):
             return self._make_connection_string(name, client)
 
         if not name:
-            listening = [node for node in self._urls if not self._is_stub(node)] or list(self._urls)
+            listening = [node for node in self._urls if not self._is_auxiliary(node)] or list(
+                self._urls
+            )
             services = [key for key, nodes in self.services.items() if nodes[0] in listening]
             if len(services) > 1:
                 raise UserError(f"url() needs the name of a service: {', '.join(services)}")
@@ -234,26 +227,6 @@ class Cluster(FaultInjector):
                 self._call("sync_logs")
         return "".join(map(self._read_log, nodes))
 
-    def stub(self, service: str) -> StubCalls:
-        """Return a live view of the calls that a stub service receives.
-
-        Args:
-            service: The name of the stub service.
-
-        Returns:
-            A view that can be read until the cluster is closed. The `time` of a call is in
-            nanoseconds since the cluster became ready.
-
-        Raises:
-            UserError: If no stub service has this name.
-        """
-        __tracebackhide__ = True
-        stubs = [name for name, nodes in self.services.items() if self._is_stub(nodes[0])]
-        if service not in stubs:
-            hint = suggest_spelling(service, stubs) if stubs else "the plan has none"
-            raise UserError(f"unknown stub service {service!r}; {hint}")
-        return StubCalls(lambda: self._call("stub_calls", service))
-
     def reset(self, *sides: Side, require_effect: bool = True) -> InjectedFault:
         """Reset the established TCP connections between the given sides, including idle ones.
 
@@ -284,124 +257,6 @@ class Cluster(FaultInjector):
                 hint="Send a request first, or pass require_effect=False",
             )
         return fault
-
-    def http_fault(
-        self, *sides: Side, require_effect: bool = True, **options: str | float
-    ) -> InjectedFault:
-        """Fail or delay HTTP requests. The default is to respond to all of them with status 503.
-
-        Args:
-            *sides: As for `partition`. With a single side, the requests to it are affected.
-            require_effect: Whether healing raises FaultError if no request was affected.
-            **options: The options of a plan's `http` fault: `effect` (such as "reset" or
-                "lose-reply"), `status`, `delay`, `method`, `path`, `probability` and `count`.
-
-        Returns:
-            The active fault, which is a context manager.
-
-        Raises:
-            FaultError: If a name or option is invalid, or the cluster cannot intercept requests.
-        """
-        __tracebackhide__ = True
-        from weaklink.apps.intercept.http_fault import HttpFaultOptions, build_request_action
-
-        arguments = [*sides, *(f"{name}={value}" for name, value in options.items())]
-        description = describe_call("http_fault", arguments)
-        tag = next(self._tags)
-
-        if unknown := sorted(options.keys() - HTTP_FAULT_OPTIONS):
-            hint = suggest_spelling(unknown[0], HTTP_FAULT_OPTIONS)
-            raise FaultError(f"{description}: unknown option {unknown[0]!r}; {hint}")
-        if renamed := RENAMED_EFFECTS.get(str(options.get("effect"))):
-            options["effect"] = renamed
-        try:  # No checker interprets the test's responses, so it may receive any status.
-            parsed = convert_options(HttpFaultOptions, {**options, "clients": False})
-        except OptionErrors as error:
-            raise FaultError(f"{description}: {error}") from None
-
-        links = self._links_between(description, sides)
-        if len(sides) == 1:
-            receivers = self._resolve(description, sides[0])
-            links = tuple((source, target) for source, target in links if target in receivers)
-        action = replace(build_request_action(parsed), tag=tag, links=links)
-        return self._inject(description, {action: HealLinks(tag)}, require_effect=require_effect)
-
-    def step_fault(
-        self,
-        sender: str,
-        receiver: str,
-        request: str = "",
-        *,
-        effect: str,
-        require_effect: bool = True,
-        **options: str | float,
-    ) -> InjectedFault:
-        """Inject a fault when one service next sends a request to another.
-
-        Args:
-            sender: The service that sends the request, or "clients" for the test itself.
-            receiver: The service that receives it, or "disk".
-            request: Its label, such as "INSERT INTO orders". "" matches all but handshakes.
-            effect: Any effect of a sweep, such as "crash-after", "error" or "terminate".
-            require_effect: Whether healing raises FaultError if the step was not reached.
-            **options: The other options of a plan's `step` fault, such as `error`, `occurrence`
-                and `count`. Without a `duration`, the fault lasts until it is healed.
-
-        Returns:
-            The waiting fault, which is a context manager.
-
-        Raises:
-            FaultError: If a name or option is invalid, or the cluster cannot inject the fault.
-        """
-        __tracebackhide__ = True
-        from weaklink.apps.intercept.step_fault import StepOptions
-        from weaklink.nemesis.fault_report import sum_evidence
-
-        step = {"sender": sender, "receiver": receiver, "request": request, "effect": effect}
-        try:
-            parsed = convert_options(StepOptions, {**step, **options})
-        except OptionErrors as error:
-            raise FaultError(f"step_fault: {error}") from None
-        fault = parsed.to_fault()
-        if problem := self._find_step_problem(fault):
-            raise FaultError(f"cannot {fault.describe()}: {problem}")
-        self._call("arm_step_fault", fault, parsed.duration or None)
-
-        def heal(injected: InjectedFault) -> None:
-            __tracebackhide__ = True
-            injected.ended = self.now
-            results = self._call("end_step_fault", fault)
-            if reasons := [result.reason for result in results if not result.applied]:
-                raise FaultError(f"cannot {fault.describe()}: {reasons[0]}")
-            injected.evidence = sum_evidence(results)
-            if require_effect and not injected.evidence:
-                message = f"did not {fault.describe()}, because that step was not reached"
-                raise FaultError(
-                    message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=self._explain_miss(fault)
-                )
-
-        self.faults.append(InjectedFault(fault.describe(), self.now, heal))
-        return self.faults[-1]
-
-    def _explain_miss(self, fault: StepFault) -> str:
-        for flow in self._call("list_undecoded_flows"):
-            if (flow.sender, flow.receiver) == (fault.step.sender, fault.step.receiver):
-                reason = flow.reason or "the protocol is unknown or encrypted"
-                return f"{STEP_NOT_REACHED_HINT}. Some of this traffic is not decoded: {reason}"
-        return STEP_NOT_REACHED_HINT
-
-    def _find_step_problem(self, fault: StepFault) -> str:
-        step = fault.step
-        names = list(self._system.services or self.nodes)
-        for name, special in ((step.sender, CLIENTS), (step.receiver, DISK)):
-            if name not in (*names, special):
-                return f"unknown service {name!r}; {suggest_spelling(name, [*names, special])}"
-        if step.receiver == DISK and self._plan.driver is not DriverMode.SIM:
-            return "syncs and renames are observed only with `driver: sim`"
-        needs_disk = step.receiver == DISK or fault.effect is StepEffect.POWER_LOSS
-        if needs_disk and not self._has_disk_faults:
-            return "pass disk_faults=True to `weaklink.start`"
-        return ""
 
     @property
     def now(self) -> float:
@@ -499,7 +354,7 @@ class Cluster(FaultInjector):
         """Stop all nodes, and remove their files. Further calls do nothing."""
         self._cleanup.close()
 
-    def __enter__(self) -> Cluster:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -537,9 +392,9 @@ class Cluster(FaultInjector):
         hint = suggest_spelling(name, [*self.services, *self.nodes])
         raise UserError(f"unknown service or node {name!r}; {hint}")
 
-    def _is_stub(self, node: NodeId) -> bool:
+    def _is_auxiliary(self, node: NodeId) -> bool:
         assert isinstance(self._system, ExternalSystem)
-        return isinstance(self._system.service_of(node), SupportsStubCalls)
+        return isinstance(self._system.service_of(node), AuxiliarySystem)
 
     def _sleep(self, duration: int) -> None:
         __tracebackhide__ = True

@@ -6,11 +6,9 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from weaklink.apps.intercept.steps import StepFault
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import ErrorInfo, FaultError
+from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.cluster.frontend import ProtocolFrontend
-from weaklink.harness.cluster.protocol import START_CALL_ID, SessionReply
+from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON, START_CALL_ID, SessionReply
 from weaklink.harness.cluster.session import BaseClusterSession
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import DriverConfig
@@ -29,7 +27,6 @@ from weaklink.nemesis.package import find_isolated_nodes
 
 FIRST_ELECTION_TIMEOUT_S = 60.0  # A test may choose a long election timeout.
 EXPIRY_TIMEOUT_S = 20.0
-NO_INTERCEPTION_REASON = "the requests to a bundled system are not intercepted"
 
 
 @contextmanager
@@ -77,10 +74,6 @@ class FrontendSession(BaseClusterSession):
             elif isinstance(action, HealLinks):
                 self._cuts.pop(action.tag, None)
         return results
-
-    async def arm_step_fault(self, fault: StepFault, duration: Nanos | None) -> None:
-        """Raise FaultError, because this kind of cluster has no steps."""
-        raise FaultError(f"cannot {fault.describe()}: {NO_INTERCEPTION_REASON}")
 
     async def find_leader(self) -> NodeId | None:
         """Return the leader of the latest term if it runs and reaches a majority, or else None."""

@@ -15,6 +15,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 
 START_CALL_ID = 0  # The reply with this ID reports the start of the cluster.
+NO_INTERCEPTION_REASON = "the requests to a bundled system are not intercepted"
 
 
 class ClusterSetup(Struct, frozen=True):

@@ -7,20 +7,15 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from weaklink.apps.cluster.application import ApplicationCluster
-from weaklink.apps.intercept.steps import StepFault
-from weaklink.apps.intercept.traffic import TrafficFlow
-from weaklink.apps.services.stubs.calls import StubCall
-from weaklink.apps.sweep.scenario.step_faults import ArmedStepFault
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
     ErrorInfo,
-    FaultError,
     InfrastructureError,
     WeaklinkError,
     describe_exception,
 )
+from weaklink.harness.base.extensions import find_subclass
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cluster.protocol import (
     START_CALL_ID,
@@ -53,6 +48,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.history.node_state import NodeId
@@ -73,14 +69,13 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
     plan = setup.plan
     spec = components.system_spec(plan)
     system = components.build_system(spec)
-    effects = {CUT, DELAY, CONNECTIONS} if _can_intercept_http(plan, system) else {CUT, DELAY}
+    effects = {CUT, DELAY, CONNECTIONS} if _can_relay_connections(plan, system) else {CUT, DELAY}
     return DriverConfig(
         spec=spec,
         system=system,
         nemesis=components.build_noop_nemesis(
             frozenset(effects), frozenset({PowerFailure} if setup.disk_faults else ())
         ),
-        has_disk_steps=setup.disk_faults,
         has_unplanned_faults=True,
         recovery_time=plan.final_read_delay,
         seed=plan.seed,
@@ -94,7 +89,7 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
     )
 
 
-def _can_intercept_http(plan: Plan, system: System) -> bool:
+def _can_relay_connections(plan: Plan, system: System) -> bool:
     """Return whether all connections can pass through the simulator or through TCP relays."""
     return plan.driver is DriverMode.SIM or (
         isinstance(system, ExternalSystem)
@@ -112,7 +107,7 @@ def open_session(
     """Start a cluster, report that to the test with `send`, and stop the cluster on exit."""
     errors: list[ErrorInfo] = []
     with BlockingCluster(config, lambda _: None, errors.append) as cluster:
-        session = ClusterSession(config, cluster, send, errors)
+        session = find_subclass(ClusterSession)(config, cluster, send, errors)
         cluster.run_coroutine(session.announce_start(setup))
         yield session
 
@@ -201,17 +196,16 @@ class ClusterSession(BaseClusterSession):
         super().__init__(blocking, send, errors)
         self._send = send
         self._environment = blocking.environment
-        assert isinstance(self._environment.cluster, ApplicationCluster)
-        self._cluster = self._environment.cluster
-        self._intercepts_http = has_connection_faults(config.nemesis)
+        assert isinstance(self._environment.cluster, ExternalCluster)
+        self._cluster: ExternalCluster = self._environment.cluster
+        self._has_connection_faults = has_connection_faults(config.nemesis)
         self._ends: dict[int, TunnelEnd] = {}
-        self._step_faults: dict[str, ArmedStepFault] = {}
         self._killed: set[NodeId] = set()
         self._unready: set[NodeId] = set()  # Restarted, but not yet seen to be ready.
 
     async def announce_start(self, setup: ClusterSetup) -> None:
         """Open the gateway's ports, and send the nodes' URLs to the test."""
-        self._cluster.stubs.start_recording(lambda _: None, self.blocking.now)
+        self._cluster.start_recording(lambda _: None, self.blocking.now)
         network = self._cluster.network
         aliases: dict[int, tuple[NodeId, str]] = {}
         if network.shares_localhost:
@@ -257,35 +251,14 @@ class ClusterSession(BaseClusterSession):
         """Let time pass on the cluster's clock."""
         await asyncio.sleep(duration / SECOND)
 
-    async def stub_calls(self, service: str) -> list[StubCall]:
-        """Return the calls that a stub service has received."""
-        return [call for call in self._cluster.stubs.calls if call.service == service]
-
-    async def arm_step_fault(self, fault: StepFault, duration: Nanos | None) -> None:
-        """Start a fault when its step is reached, or raise FaultError."""
-        if not self._intercepts_http or fault.trigger in self._step_faults:
-            reason = "that fault is already active" if self._intercepts_http else NO_RELAYS_REASON
-            raise FaultError(f"cannot {fault.describe()}: {reason}")
-        self._step_faults[fault.trigger] = ArmedStepFault(
-            fault, duration, self._cluster, self.apply
-        )
-
-    async def end_step_fault(self, fault: StepFault) -> list[ActionResult]:
-        """Heal a fault of `arm_step_fault`, and return the results of its actions."""
-        return await self._step_faults.pop(fault.trigger).end()
-
     async def describe_blocked_calls(self) -> list[str]:
         """Return a hint for each server outside the system that a node has tried to reach."""
         notes = await self._cluster.collect_notes()
         return [note.message for note in notes if note.code is NoteCode.SERVICE_UNREACHABLE]
 
-    async def list_undecoded_flows(self) -> list[TrafficFlow]:
-        """Return the traffic whose steps are labeled only by their position."""
-        return self._cluster.network.interception.list_undecoded_flows()
-
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results. Wait for restarted nodes."""
-        if not self._intercepts_http and any(
+        if not self._has_connection_faults and any(
             isinstance(action, ConnectionFault) for action in actions
         ):
             return [ActionResult(False, NO_RELAYS_REASON)] * len(actions)

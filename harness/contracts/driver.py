@@ -180,7 +180,6 @@ class DriverConfig(Struct, frozen=True):
             hosts cannot inject is then skipped, instead of preventing the start.
         may_destroy_data: Whether the faults may destroy more data than the system tolerates.
         records_steps: Whether the history records the requests between services.
-        has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.
         command_directory: The resolved working directory of the workload's command, or "".
         monitors_bypasses: Whether a recording of steps also looks for unintercepted traffic.
@@ -216,7 +215,6 @@ class DriverConfig(Struct, frozen=True):
     has_unplanned_faults: bool = False
     may_destroy_data: bool = False
     records_steps: bool = False
-    has_disk_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
     command_directory: str = ""
     monitors_bypasses: bool = True

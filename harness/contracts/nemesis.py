@@ -30,6 +30,9 @@ REORDER = "reorder"
 LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # The effects of network faults.
 # The effect of a `ConnectionFault`, which a driver prepares for only if the nemesis declares it.
 CONNECTIONS = "connections"
+# Marks an HTTP response that such a fault gives to a client. Responses to nodes lack it, because a
+# node could pass it on to a client after the operation has had an effect.
+INJECTED_RESPONSE_HEADER = "weaklink-injected"
 
 # Fault targets that select nodes by their reported role, or by count; see nemesis/target.py.
 ROLE_TARGETS = ("leader", "head", "tail", "middle", "manager", "follower")

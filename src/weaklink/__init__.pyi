@@ -1,5 +1,6 @@
 # The public API, for type checkers and editors. They cannot follow the lazy imports of __init__.py,
-# or discover the names that an optional package registers.
+# or discover the names that an optional package registers. `Cluster` and `start` are declared with
+# those, because that package extends the class.
 
 from weaklink.apps.public_names import *  # noqa: F403
 from weaklink.checker.api import check as check
@@ -53,7 +54,7 @@ from weaklink.checker.run.stats import StatsChecker as StatsChecker
 from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
 from weaklink.checker.transactions import TransactionChecker as TransactionChecker
 from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
-from weaklink.harness.api import run as run, start as start
+from weaklink.harness.api import run as run
 from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration
 from weaklink.harness.base.errors import (
     FaultError as FaultError,
@@ -71,7 +72,6 @@ from weaklink.harness.client.coroutine import (
     SendAndWait as SendAndWait,
     Sleep as Sleep,
 )
-from weaklink.harness.cluster.client import Cluster as Cluster
 from weaklink.harness.contracts.checker import CheckResult as CheckResult, Verdict as Verdict
 from weaklink.harness.contracts.external_system import (
     ClientLibrary as ClientLibrary,

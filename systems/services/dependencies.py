@@ -15,14 +15,14 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.client.request_rendering import pair_with_paths
+from weaklink.systems.services.auxiliary import AuxiliaryService
 from weaklink.systems.services.service_options import (
     DatabaseService,
     OneshotRequest,
     ProgramService,
-    StubService,
 )
 
-ServiceOptions = ProgramService | DatabaseService | OneshotRequest | StubService
+ServiceOptions = ProgramService | DatabaseService | OneshotRequest | AuxiliaryService
 
 
 def unknown_service_error(path: OptionPath, name: str, known: Collection[str]) -> OptionError:
@@ -32,7 +32,7 @@ def unknown_service_error(path: OptionPath, name: str, known: Collection[str]) -
 
 def _referenced_services(service: ServiceOptions, names: Collection[str]) -> list[str]:
     """Return those of `names` that appear in the placeholders of `service`."""
-    if isinstance(service, StubService):
+    if isinstance(service, AuxiliaryService):
         return []
     spec = {**dump_options(service), "depends_on": None, "logs": None}
     referenced = set(
@@ -57,7 +57,7 @@ def _declared_dependencies(
     path: OptionPath, service: ServiceOptions
 ) -> list[tuple[OptionPath, str]]:
     """Return `(option path, service name)` for each entry in a service's `depends_on`."""
-    if isinstance(service, StubService):
+    if isinstance(service, AuxiliaryService):
         return []
     if isinstance(service.depends_on, dict):
         return [((*path, name), name) for name in service.depends_on]

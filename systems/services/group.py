@@ -8,12 +8,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.service_request import make_sender, resolve_request
-from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
+from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem, RequestTarget
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
@@ -38,11 +37,7 @@ from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.systems.databases.database import BuiltInDatabase
 from weaklink.systems.services.commands import capture_command
 from weaklink.systems.services.dependencies import unknown_service_error
-from weaklink.systems.services.placeholders import (
-    CA_FILE_PLACEHOLDER,
-    empty_placeholders,
-    make_service_placeholders,
-)
+from weaklink.systems.services.placeholders import empty_placeholders, make_service_placeholders
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.service_options import OneshotRequest
 from weaklink.systems.services.setup_request import send_setup_request
@@ -89,19 +84,19 @@ class ServiceGroup(MultiServiceSystem):
             for name, spec in self._adapters.items()
             if name not in self._oneshot_jobs
         }
-        self.stubs = {
+        self.auxiliaries = {
             name: adapter
             for name, adapter in self._adapters.items()
-            if isinstance(adapter, StubSystem)
+            if isinstance(adapter, AuxiliarySystem)
         }
         self._service_by_node = {
             node: name for name, nodes in self.services.items() for node in nodes
         }
 
-        has_tls_stub = any(
-            isinstance(adapter, StubSystem) and adapter.tls for adapter in adapters.values()
-        )
-        self.placeholder_names = empty_placeholders(self.services, has_tls_stub=has_tls_stub).keys()
+        self._auxiliary_names = [
+            name for adapter in self.auxiliaries.values() for name in adapter.placeholder_names
+        ]
+        self.placeholder_names = empty_placeholders(self.services, self._auxiliary_names).keys()
         self._setup_requests: dict[str, ServiceRequest] = {}
         errors: list[OptionError] = []
         for name, request in setup_requests.items():
@@ -156,7 +151,7 @@ class ServiceGroup(MultiServiceSystem):
         listening = [
             name
             for name in latest_first
-            if name in self.services.keys() - self.stubs.keys()
+            if name in self.services.keys() - self.auxiliaries.keys()
             and self._adapters[name].node_settings.ports
         ]
         applications = [name for name in listening if name in self._programs]
@@ -213,8 +208,7 @@ class ServiceGroup(MultiServiceSystem):
                 raise OptionError(("service",), message, OptionCode.UNSUPPORTED)
             return requested
 
-        # A request goes to a stub only if it names the stub.
-        capable = [name for name in capable if name not in self.stubs]
+        capable = [name for name in capable if name not in self.auxiliaries]
         candidates = [name for name in capable if len(protocols[name]) == 1] or capable
         if not candidates:
             raise OptionError((), f"no service accepts {kind} requests", OptionCode.UNSUPPORTED)
@@ -229,8 +223,8 @@ class ServiceGroup(MultiServiceSystem):
         If the scheme of a program's URL is not recognized, all are assumed possible.
         """
         adapter = self._adapters[name]
-        if isinstance(adapter, StubSystem):
-            return [] if adapter.is_smtp else [RequestKind.HTTP]
+        if isinstance(adapter, AuxiliarySystem):
+            return adapter.request_kinds
         if not isinstance(adapter, ProgramSystem):
             return (
                 [_DATABASE_PROTOCOLS[adapter.name]] if adapter.name in _DATABASE_PROTOCOLS else []
@@ -267,9 +261,9 @@ class ServiceGroup(MultiServiceSystem):
 
     def url_placeholders(self, addresses: NodeAddresses) -> dict[str, str]:
         """Return the URL placeholders of all services, given the addresses of their nodes."""
-        placeholders: dict[str, str] = {}
-        if CA_FILE_PLACEHOLDER in self.placeholder_names:
-            placeholders[CA_FILE_PLACEHOLDER] = self.ca_file
+        placeholders = {
+            name: self.auxiliary_placeholders.get(name, "") for name in self._auxiliary_names
+        }
         for name, nodes in self.services.items():
             adapter = self._adapters[name]
             node_urls = {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -14,7 +14,7 @@ from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresse
 from weaklink.harness.history.node_state import NodeId
 
 PlaceholderValues = Mapping[str, Any]
-CA_FILE_PLACEHOLDER = "ca_file"
+
 REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")
 
 
@@ -136,10 +136,10 @@ def render_argv(command: Sequence[str | int], placeholders: PlaceholderValues) -
 
 
 def empty_placeholders(
-    services: Mapping[str, Sequence[NodeId]], *, has_tls_stub: bool
+    services: Mapping[str, Sequence[NodeId]], other_names: Iterable[str]
 ) -> dict[str, str]:
-    """Map the name of each placeholder of these services, such as `db_host`, to ""."""
-    placeholders = [CA_FILE_PLACEHOLDER] if has_tls_stub else []
+    """Map each placeholder of these services, such as `db_host`, and `other_names` to ""."""
+    placeholders = list(other_names)
     for name, nodes in services.items():
         placeholders.extend(make_service_placeholders(name, nodes))
     return dict.fromkeys(placeholders, "")

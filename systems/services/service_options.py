@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Literal, get_args, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_type_hints
 
 from msgspec import Meta, field
 
-from weaklink.apps.services.stubs.calls import (
-    HTTP_STUB_PORTS,
-    SMTP_STUB_PORTS,
-    StubTls,
-    is_stub_host,
-)
-from weaklink.apps.services.stubs.options import RouteName, StubRoute
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.options import OneOrMany, OptionError, Options, Period
+from weaklink.harness.base.options import OptionError, Options, Period
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
@@ -31,6 +23,7 @@ from weaklink.systems.databases.database_options import (
     RedisServiceOptions,
     ZooKeeperServiceOptions,
 )
+from weaklink.systems.services.auxiliary import AUXILIARY_SERVICES, AuxiliaryService
 from weaklink.systems.services.program_options import ProgramOptions
 
 # A name cannot end in a digit, because its nodes are numbered: api1, api2.
@@ -74,47 +67,6 @@ class OneshotRequest(ServiceRequest):
         yield from super().find_errors()
         unused = ("value_path", "capture", "expect", "next_page")
         yield from self.reject_keys(unused, "does not apply to a one-shot request")
-
-
-class StubService(Options):
-    """A stub for an external HTTP API or mail server. Weaklink serves it, and records each call.
-
-    Attributes:
-        stub: The response of each route, such as "POST /charges" or "GET /charges/{id}". With
-            `smtp`, the stub is a mail server.
-        tls: Whether connections use TLS, with a certificate that the run's nodes trust. With
-            `starttls`, a mail server offers to upgrade a plain connection.
-        hosts: The host names that lead to the stub inside a Compose project, such as
-            `api.stripe.com`. Write `name:port` for a port that is not standard.
-    """
-
-    stub: Annotated[Mapping[RouteName, StubRoute | None], Meta(min_length=1)] | Literal["smtp"]
-    tls: StubTls = False
-    hosts: OneOrMany[str] = ()
-
-    @property
-    def host_names(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(host.partition(":")[0].lower() for host in self.hosts))
-
-    @property
-    def host_ports(self) -> tuple[int, ...]:
-        """The standard ports and those in `hosts`, or none if the stub has no host name."""
-        standard = SMTP_STUB_PORTS if self.stub == "smtp" else HTTP_STUB_PORTS
-        named = (int(host.partition(":")[2]) for host in self.hosts if ":" in host)
-        return (*standard.values(), *named) if self.hosts else ()
-
-    def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error for each invalid host, and if an HTTP stub has `tls: starttls`."""
-        for host in self.hosts:
-            match = re.fullmatch(r"(?P<name>[^:]+)(?::(?P<port>[1-9][0-9]{0,4}))?", host)
-            if not (match and is_stub_host(match["name"]) and int(match["port"] or 0) <= 65535):
-                message = (
-                    f"expected a name such as api.example.com or api.example.com:8443, but got "
-                    f"{host!r}; a stub cannot take a URL, a wildcard, an IP address or localhost"
-                )
-                yield OptionError(("hosts",), message)
-        if self.tls == "starttls" and self.stub != "smtp":
-            yield OptionError(("tls",), "only `stub: smtp` has STARTTLS; for HTTPS, write `true`")
 
 
 class DatabaseService(Options):
@@ -277,7 +229,18 @@ AnyDatabaseService = (
     | ValkeyService
     | ZooKeeperService
 )
-ServiceSpec = DatabaseName | ProgramService | OneshotRequest | StubService | AnyDatabaseService
+if TYPE_CHECKING:
+    ServiceSpec = (
+        DatabaseName | ProgramService | OneshotRequest | AuxiliaryService | AnyDatabaseService
+    )
+else:  # A plan can have each registered subclass of AuxiliaryService.
+    ServiceSpec = Union[
+        DatabaseName,
+        ProgramService,
+        OneshotRequest,
+        *AUXILIARY_SERVICES.values(),
+        AnyDatabaseService,
+    ]
 
 
 class ServicesOptions(Options):

@@ -1,9 +1,9 @@
 """The system `services`: an application of several services, such as an API and a database.
 
-Each service is a program (program.py), a built-in database or a stub. Its nodes are named after
-it: api1, api2. In every command, file and environment variable, `{db}` is the URL of the first node
-of the service `db`, and `{db1}`, `{db2}` are the URLs of individual nodes. `{db_host}`,
-`{db_port}`, `{db_user}`, `{db_password}` and `{db_name}` are the parts of `{db}`.
+Each service is a program (program.py) or a built-in database. Its nodes are named after it: api1,
+api2. In every command, file and environment variable, `{db}` is the URL of the first node of the
+service `db`, and `{db1}`, `{db2}` are the URLs of individual nodes. `{db_host}`, `{db_port}`,
+`{db_user}`, `{db_password}` and `{db_name}` are the parts of `{db}`.
 
 Clients are assigned to one service, whose nodes are the system's `nodes`. The nodes of all other
 services are its `managers`.
@@ -13,9 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from msgspec.structs import fields, replace
+from msgspec.structs import fields
 
-from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import (
     OptionCode,
@@ -29,6 +28,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE
 from weaklink.harness.contracts.system import node_names
 from weaklink.systems import EXTERNAL_SYSTEMS
+from weaklink.systems.services.auxiliary import AuxiliaryService
 from weaklink.systems.services.dependencies import ServiceOptions, find_start_order
 from weaklink.systems.services.group import ServiceGroup
 from weaklink.systems.services.placeholders import empty_placeholders
@@ -39,7 +39,6 @@ from weaklink.systems.services.service_options import (
     OneshotRequest,
     ProgramService,
     ServicesOptions,
-    StubService,
 )
 
 # Names that are already used as placeholders or fault targets.
@@ -66,12 +65,9 @@ class ServicesSystem(ServiceGroup):
             name: convert_value(AnyDatabaseService, {spec: None}) if isinstance(spec, str) else spec
             for name, spec in options.services.items()
         }
-        services |= {  # A stub that is called with HTTPS needs no `tls: true`.
-            name: replace(spec, tls=True)
-            for name, spec in services.items()
-            if isinstance(spec, StubService)
-            and f"https://{{{name.replace('-', '_')}_host}}" in str(options)
-        }
+        for name, spec in services.items():
+            if isinstance(spec, AuxiliaryService):
+                services[name] = spec.adapt_to_callers(name, options)
         jobs = {
             name
             for name, spec in services.items()
@@ -117,14 +113,15 @@ def _build_services(
 ) -> dict[str, ExternalSystem]:
     """Create the adapter of each service that has processes. Raises OptionErrors."""
     nodes = {
-        name: node_names(1 if isinstance(service, StubService) else service.replicas, name)
+        name: node_names(1 if isinstance(service, AuxiliaryService) else service.replicas, name)
         for name, service in services.items()
         if not isinstance(service, OneshotRequest) and name not in jobs
     }
-    has_tls_stub = any(
-        isinstance(service, StubService) and service.tls for service in services.values()
-    )
-    placeholders = empty_placeholders(nodes, has_tls_stub=has_tls_stub)
+    other_names: list[str] = []
+    for service in services.values():
+        if isinstance(service, AuxiliaryService):
+            other_names += service.placeholder_names
+    placeholders = empty_placeholders(nodes, other_names)
 
     adapters: dict[str, ExternalSystem] = {}
     errors: list[OptionError] = []
@@ -132,17 +129,9 @@ def _build_services(
         if isinstance(service, ProgramService):
             with collect_errors(errors, "services", name):
                 adapters[name] = ProgramSystem(nodes.get(name, (name,)), service, placeholders)
-        elif isinstance(service, StubService):
-            if service.hosts:
-                message = (
-                    "a stub can take host names only in a Compose project; remove `hosts`, and "
-                    f"pass `{{{name.replace('-', '_')}}}` to the application as the URL"
-                )
-                errors.append(
-                    OptionError(("services", name, "hosts"), message, OptionCode.UNSUPPORTED)
-                )
-            with collect_errors(errors, "services", name, "stub"):
-                adapters[name] = StubSystem(name, service)
+        elif isinstance(service, AuxiliaryService):
+            with collect_errors(errors, "services", name):
+                adapters[name] = service.build_adapter(name)
         elif isinstance(service, DatabaseService):
             database, options = service.database()
             with collect_errors(errors, "services", name, database):

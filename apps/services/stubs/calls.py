@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Protocol, runtime_checkable
 
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict
 
+from weaklink.apps.services.stubs.options import (
+    HTTP_STUB_PORTS,
+    SMTP_STUB_PORTS,
+    StubTls,
+    is_stub_host,
+)
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import STUB_CALL_F, Op, observation
 
 MAIL_METHOD = "MAIL"
 CA_FILE = "ca.pem"  # The certificate of the run's authority, in a directory that the driver fills.
-CERTIFIABLE_HOST = r"(?i)(?=.{1,253}$)(?!.*[^.]{64})[a-z\d]+([.-][a-z\d]+)*"
-StubTls = bool | Literal["starttls"]
 PortTls = StubTls | Literal["optional"]  # With `optional`, the client's first byte decides.
-# The standard ports, by the value of `tls`.
-HTTP_STUB_PORTS: Mapping[StubTls, int] = {False: 80, True: 443}
-SMTP_STUB_PORTS: Mapping[StubTls, int] = {False: 25, True: 465, "starttls": 587}
 
 
 class StubCall(Struct, frozen=True, kw_only=True):
@@ -158,13 +158,6 @@ class SupportsStubCalls(Protocol):
     def accept_mail(self, mail: StubMail, /) -> StubCall:
         """Handle a mail, and return the call to record."""
         ...
-
-
-def is_stub_host(name: str) -> bool:
-    """Return whether a stub can take a host name. It cannot take an IP address."""
-    last_label = name.rpartition(".")[2].lower()
-    is_address = last_label.isdigit() or last_label == "localhost"
-    return bool(re.fullmatch(CERTIFIABLE_HOST, name)) and not is_address
 
 
 def suggest_stub(host: str, port: int, existing_stub: str = "") -> str:

@@ -21,7 +21,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.apps.services.stubs.calls import (
-    SMTP_STUB_PORTS,
     PortTls,
     StubCall,
     StubMail,
@@ -29,18 +28,23 @@ from weaklink.apps.services.stubs.calls import (
     StubResponse,
     encode_stub_call,
 )
-from weaklink.apps.services.stubs.options import PATH_PARAMETER, StubRoute
+from weaklink.apps.services.stubs.options import (
+    PATH_PARAMETER,
+    SMTP_STUB_PORTS,
+    StubRoute,
+    StubService,
+)
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
 from weaklink.harness.base.secret_names import is_secret_stub_header
 from weaklink.harness.client.request_rendering import format_text, render_text
-from weaklink.harness.client.requests import QueryResult, StubQuery
+from weaklink.harness.client.requests import QueryResult, RequestKind, StubQuery
+from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
     ExternalClient,
-    ExternalSystem,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
@@ -50,7 +54,6 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
-from weaklink.systems.services.service_options import StubService
 
 # Far from the `{unique}` values of operations, so that one kind of ID cannot pass for the other.
 FIRST_UNIQUE = 1_000_001
@@ -76,7 +79,7 @@ class _StubState(NamedTuple):
     replies: dict[tuple[str, str], _Reply]
 
 
-class StubSystem(ExternalSystem):
+class StubSystem(AuxiliarySystem):
     """The adapter of a stub service. It has one node, which is not a process.
 
     Attributes:
@@ -92,6 +95,8 @@ class StubSystem(ExternalSystem):
         self.name = name
         self.nodes = node_names(1, name)
         self.is_smtp = service.stub == "smtp"
+        self.request_kinds = [] if self.is_smtp else [RequestKind.HTTP]
+        self.placeholder_names = service.placeholder_names
         self.tls = service.tls
         self.hosts = service.host_names
         self.port_tls: Mapping[str, PortTls] = {"client": self.tls}
@@ -227,6 +232,15 @@ class StubSystem(ExternalSystem):
                 params = {name: unquote(text) for name, text in match.groupdict().items()}
                 return replace(call, route=route, params=params)
         return call
+
+
+def find_stubs(system: MultiServiceSystem) -> dict[str, StubSystem]:
+    """Return the stub services of a system, by name."""
+    return {
+        name: adapter
+        for name, adapter in system.auxiliaries.items()
+        if isinstance(adapter, StubSystem)
+    }
 
 
 def _escape_slashes(segment: str) -> str:

@@ -10,6 +10,7 @@ import httpx
 from msgspec.structs import replace
 
 from weaklink.apps.services.properties.evaluations import QueryAnswer
+from weaklink.apps.services.stubs.system import StubSystem, find_stubs
 from weaklink.apps.services.workload.headers import add_default_headers, omit_login_headers
 from weaklink.apps.services.workload.login import LoginStep, SessionKeeper
 from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
@@ -55,7 +56,7 @@ from weaklink.harness.client.service_request import (
     check_request,
     resolve_request,
 )
-from weaklink.harness.client.services import MultiServiceSystem, QueryableStub, RequestTarget
+from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor
 from weaklink.harness.contracts.external_system import NodeAddresses, format_client_error
 from weaklink.harness.history.node_state import NodeId
@@ -105,7 +106,7 @@ class QueryExecutor:
         """Send a query to replica number `replica`, and return its result as `send_query` does."""
         system = self._system
         if isinstance(query, StubQuery):
-            return _find_stub(system.stubs, query).run_stub_query(query, placeholders)
+            return _find_stub(find_stubs(system), query).run_stub_query(query, placeholders)
 
         def resolve(request: ServiceRequest) -> RequestTarget:
             routed = replace(request, service=system.route_request(request))
@@ -163,13 +164,13 @@ def validate_query(
     with collect_errors(errors, *position):
         if isinstance(query, StubQuery):
             errors += check_request(query, placeholders)
-            _find_stub(system.stubs, query)
+            _find_stub(find_stubs(system), query)
         else:
             resolve_request(system, query, known_names, login)
     raise_errors(errors)
 
 
-def _find_stub(stubs: Mapping[str, QueryableStub], query: StubQuery) -> QueryableStub:
+def _find_stub(stubs: Mapping[str, StubSystem], query: StubQuery) -> StubSystem:
     """Return the stub whose calls a query selects, or raise OptionError."""
     path = (query.selector_key,)
     if not stubs:

@@ -87,7 +87,7 @@ class ClusterOperator:
         if isinstance(new_system, MultiServiceSystem) and isinstance(
             self._system, MultiServiceSystem
         ):
-            new_system.ca_file = self._system.ca_file
+            new_system.auxiliary_placeholders = self._system.auxiliary_placeholders
         old_service = self._system.service_of(member.name)
         new_service = new_system.service_of(member.name)
         if isinstance(old_service, SupportsMembership) and isinstance(

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 import weaklink
-from weaklink.harness.cluster.client import Cluster
+from weaklink import Cluster
 
 PEER = [sys.executable, str(Path(__file__).with_name("socket_peer.py")), "{client}"]
 PLAN = {"system": {"services": {"db": {"command": PEER}, "app": {"command": [*PEER, "{db}"]}}}}

@@ -10,11 +10,11 @@ from traceback import walk_tb
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.apps.services.workload.users.assertions import is_instrumented
 from weaklink.apps.services.workload.users.http_tracking import RequestLog
 from weaklink.apps.services.workload.users.session import CallResult
 from weaklink.harness.client.request_outcome import RequestOutcome, is_served_status
+from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import INFO, OK
 
 

@@ -11,6 +11,7 @@ from weaklink.apps.services.properties.evaluations import QueryAnswer
 from weaklink.apps.services.properties.functions import EvaluationContext
 from weaklink.apps.services.properties.python_declarations import PythonOperation
 from weaklink.apps.services.properties.syntax import PythonProperty
+from weaklink.apps.services.stubs.system import find_stubs
 from weaklink.apps.services.workload.queries import QueryExecutor
 from weaklink.apps.services.workload.users.api import User
 from weaklink.apps.services.workload.users.client import ScriptedUser, UserClientFactory
@@ -116,7 +117,7 @@ class PythonRuntime:
                 urls,
                 self._users,
                 self._operation_names,
-                frozenset(system.stubs),
+                frozenset(find_stubs(system)),
                 replica,
             )
             self._evaluators[prop.name, replica] = PropertyEvaluator(

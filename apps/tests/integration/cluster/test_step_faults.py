@@ -11,7 +11,7 @@ import yaml
 
 import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.harness.cluster.client import Cluster
+from weaklink import Cluster
 
 API = [sys.executable, str(Path(__file__).with_name("forking_api.py")), "{client}", "{pay}"]
 PLAN = {"system": {"services": {"pay": {"stub": {"POST /charges": {}}}, "api": {"command": API}}}}
