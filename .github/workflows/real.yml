@@ -20,10 +20,8 @@ jobs:
           - live
           - plans
           - programs
-          - renaming
           - ssh
           - verdict-matrix
-          - verdicts
           - zookeeper-protocol
           - other
           - containers-compose
@@ -33,6 +31,8 @@ jobs:
           - containers-other
           - process-sim
           - properties
+          - renaming
+          - sabotage
           - sweep
           - sweep-examples
           - apps-other

@@ -10,13 +10,10 @@ SERVICE = str(Path(__file__).with_name("two_tier_service.py"))
 
 
 def two_tier_plan(api_replicas: int = 1) -> dict[str, Any]:
-    """Return a plan without a workload, in which the service `api` calls `db` and a stub."""
+    """Return a plan without a workload, in which the service `api` calls `db`."""
     db = {"command": [sys.executable, SERVICE, "{client}"], "healthcheck": {"get": "/"}}
     api = {**db, "command": [*db["command"], "{db}"], "replicas": api_replicas}
-    api["environment"] = {"PAYMENTS": "{payments}"}
-    charge = {"text": "ch_{unique}", "idempotency_key": "Idempotency-Key"}
-    payments = {"stub": {"POST /charges": charge}}
-    return {"system": {"services": {"db": db, "api": api, "payments": payments}}}
+    return {"system": {"services": {"db": db, "api": api}}}
 
 
 def bundled_zookeeper_plan(**options: str) -> dict[str, Any]:

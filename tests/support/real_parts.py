@@ -22,12 +22,9 @@ PARTS = {
     "programs": (
         "tests/integration/live/test_external_programs.py",
         "tests/integration/live/test_maelstrom.py",
-        "tests/integration/live/test_third_party_apps.py",
     ),
-    "renaming": ("tests/integration/verdicts/test_renaming.py",),
     "ssh": ("tests/integration/live/test_ssh_", "tests/integration/live/test_doctor_hosts.py"),
     "verdict-matrix": ("tests/integration/verdicts/matrix/",),
-    "verdicts": ("tests/integration/verdicts/",),
     "zookeeper-protocol": ("tests/integration/zookeeper_protocol/",),
     "other": ("tests/",),
     # Applications and the process simulator.
@@ -42,6 +39,8 @@ PARTS = {
     "containers-other": ("apps/tests/integration/containers/",),
     "process-sim": ("apps/tests/integration/process_sim/",),
     "properties": ("apps/tests/integration/properties/",),
+    "renaming": ("apps/tests/integration/verdicts/test_renaming.py",),
+    "sabotage": ("apps/tests/integration/verdicts/",),
     "sweep": ("apps/tests/integration/sweep/",),
     "sweep-examples": (
         "apps/tests/integration/sweep/test_replay.py",

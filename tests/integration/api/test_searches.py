@@ -96,7 +96,6 @@ def test_campaign_without_runs_does_not_pass() -> None:
         ("chaos", ["good.yaml", "seed=3"], {}, "seed"),
         ("fuzz", ["good.yaml"], {"max_time": "soon"}, "max_time"),
         ("chaos", [{"system": "raft"}], {}, "name or path"),
-        ("sweep", ["good.yaml"], {"depth": 3}, "depth"),
     ],
 )
 def test_invalid_argument_is_rejected_before_the_first_event(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import shutil
 from collections.abc import Callable
@@ -16,14 +15,12 @@ from xml.etree import ElementTree as xml
 import pytest
 
 import weaklink
-from weaklink.apps.sweep.result import SweepState
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.events import RunFinished
-from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.triage import load_triage
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
@@ -231,22 +228,6 @@ def test_merge_says_when_an_unseen_failure_stops_being_accepted(
     run_night()
     assert main(["merge", "results", "--results-dir", "merged"]) == 0
     assert "still applies. About" in capsys.readouterr().out
-
-
-def test_sweep_and_campaign_keep_each_others_entries() -> None:
-    ACCEPTED_FILE.write_text("failures: [{check: data, code: old, reason: Swept}]")
-    swept = load_accepted(ACCEPTED_FILE)
-    state_file = Path("results/sweeps/a/sweep.json")
-    state_file.parent.mkdir(parents=True)
-    write_json(state_file, SweepState("", {}, 0, source="a.yaml", obsolete=swept))
-    os.utime(state_file, (0, 0))
-    fail_and_accept()
-    assert load_accepted(ACCEPTED_FILE).failures == swept.failures
-
-    os.utime(state_file, (2**32, 2**32))
-    assert main(["accept", "a.yaml"]) == 0
-    assert not load_accepted(ACCEPTED_FILE).failures
-    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
 
 
 def test_failure_of_a_bundled_plan_is_accepted_in_the_users_project() -> None:

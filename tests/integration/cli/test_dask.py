@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
@@ -17,8 +16,6 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from apps.tests.integration.sweep.test_sweep import write_plan as write_shop_plan
-from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.cli.main import main
@@ -378,41 +375,3 @@ def test_worker_version_mismatches_are_listed() -> None:
     ]
     assert cluster.find_version_mismatches(local, remote) == mismatches
     assert cluster.find_version_mismatches(local, local) == []
-
-
-@pytest.mark.real
-def test_worker_simulates_a_program_from_the_project(
-    dask: LocalDaskCluster, tmp_path: Path
-) -> None:
-    (tmp_path / "docs").symlink_to(ROOT / "docs")
-    short_run_args = [
-        "--driver",
-        "sim",
-        "--set",
-        "nemesis=[]",
-        "--time-limit",
-        "1s",
-        "--set",
-        "rate=100",
-    ]
-    args = [
-        "docs/examples/kvd.yaml",
-        *short_run_args,
-        "--test-count",
-        "2",
-        "--dask-scheduler",
-        dask.address,
-    ]
-    assert main(["run", *args]) == 0
-    assert "serving" in (tmp_path / "results/kvd/latest/n1/node.log").read_text()
-
-
-@pytest.mark.real
-def test_sweep_finds_the_double_charge_on_a_cluster(dask: LocalDaskCluster, tmp_path: Path) -> None:
-    plan = str(write_shop_plan(tmp_path, has_stub=True, rate=2))
-    assert main(["sweep", plan, "--service=pay", "--dask-scheduler", dask.address]) == 1
-    results = json.loads(Path("results/sweeps/shop/sweep.json").read_text())["results"].values()
-    failed = [case for case in results if case["status"] != "passed"]
-    faults = (case["description"].removeprefix("POST /orders: ") for case in failed)
-    assert sorted(fault.split()[0] for fault in faults) == ["lose"]
-    assert any(Path("results", case["directory"], "failure.md").is_file() for case in failed)

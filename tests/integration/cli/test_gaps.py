@@ -114,7 +114,7 @@ def test_flag_adds_to_gaps_that_plan_accepts(declared: str) -> None:
     assert tuple(plan.accept_gaps) == (GapCode.CASES_NOT_RUN, GAP.code)
 
 
-@pytest.mark.parametrize("command", ["run", "chaos", "fuzz", "sweep", "check"])
+@pytest.mark.parametrize("command", ["run", "chaos", "fuzz", "check"])
 def test_misspelled_code_is_rejected(command: str, capsys: Output) -> None:
     assert main([command, "plan.yaml", "--accept-gap", "case-not-run"]) == 254
     assert "cases-not-run" in capsys.readouterr().err

@@ -203,15 +203,6 @@ def test_runs_that_started_in_the_same_millisecond_stay_apart() -> None:
             assert group.run_dir and (group.run_dir / "plan.yaml").read_text() == group.signature
 
 
-def test_sweep_report_comes_from_the_job_that_changed_it_and_links_are_ignored() -> None:
-    for directory, text in (("results", "old"), ("one", "new"), ("two", "old")):
-        Path(directory, "sweeps/a").mkdir(parents=True)
-        Path(directory, "sweeps/a/sweep.json").write_text(text)
-    Path("one/sweeps/a/private").symlink_to(Path("a.yaml").resolve())
-    main(["merge", "one", "two"])
-    assert [path.read_text() for path in RESULTS.glob("sweeps/a/*")] == ["new"]
-
-
 def test_plans_that_are_unknown_with_the_same_code_have_two_entries() -> None:
     Path("a.yaml").write_text(PLAN + "nemesis: [{fault: kill, at: 1s}]")
     Path("b.yaml").write_text(PLAN + "nemesis: [{fault: kill, at: 1500ms}]")

@@ -31,16 +31,6 @@ class Checker:
 def mine():
     return Checker()
 """
-USERS = """
-import weaklink
-
-class Visitor(weaklink.User):
-    @weaklink.operation
-    def visit(self):
-        import helper
-
-        assert helper.VERDICT == "valid"
-"""
 RAFT_PLAN = """
 system: raft
 workload: register
@@ -54,9 +44,6 @@ system:
     web:
       command: [python3, -m, http.server, --bind, "{address}", "{client}"]
       environment: {PYTHONPATH: ""}
-workload: queue:Visitor
-checkers: [availability]
-time_limit: 2s
 """
 
 
@@ -73,7 +60,6 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     for name in filter(str.isidentifier, names - {"weaklink", *at_startup}):
         Path(f"{name}.py").write_text(trap + "raise SystemExit(__file__)")
     Path("calendar.py").write_text(CHECKER)
-    Path("queue.py").write_text(USERS)
     Path("helper.py").write_text("VERDICT = 'valid'")
     Path("raft.yaml").write_text(RAFT_PLAN)
     Path("web.yaml").write_text(WEB_PLAN)
@@ -95,7 +81,6 @@ def run_python(*arguments: str, **variables: str) -> str:
     [
         pytest.param("raft.yaml --test-count 2 --jobs 2", marks=pytest.mark.quick),
         "raft.yaml --driver live --plot",
-        "web.yaml --driver sim",
     ],
 )
 def test_run_with_the_project_on_the_python_path(arguments: str) -> None:

@@ -21,8 +21,7 @@ import pytest
 import weaklink
 from tests.support.cluster_plans import two_tier_plan
 from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
-from tests.support.paths import ROOT
-from weaklink import FaultError, InfrastructureError
+from weaklink import InfrastructureError
 from weaklink.harness.base.errors import PlanError, UserError
 
 pytestmark = pytest.mark.live
@@ -88,16 +87,7 @@ def test_pytest_reports_faults_logs_and_crashes(tmp_path: Path, token: str) -> N
     assert find_processes(token) == []
 
 
-@pytest.mark.parametrize(
-    ("driver", "signum"),
-    [
-        ("live", signal.SIGKILL),
-        pytest.param("live", signal.SIGINT, marks=pytest.mark.real),
-        pytest.param("sim", signal.SIGINT, marks=pytest.mark.real),
-        pytest.param("sim", signal.SIGKILL, marks=pytest.mark.real),
-    ],
-)
-def test_nothing_outlives_pytest(tmp_path: Path, token: str, driver: str, signum: int) -> None:
+def check_nothing_outlives_pytest(tmp_path: Path, token: str, driver: str, signum: int) -> None:
     write_project(tmp_path, BLOCKED_TEST, token, driver)
     # Unlike tmp_path, short enough for a Unix socket path.
     with tempfile.TemporaryDirectory() as temp_dir:
@@ -118,9 +108,14 @@ def test_nothing_outlives_pytest(tmp_path: Path, token: str, driver: str, signum
         assert os.listdir(temp_dir) == []
 
 
-@pytest.mark.real
-@pytest.mark.parametrize("driver", ["live", "sim"])
-def test_context_manager_raises_for_a_crash_and_keeps_the_logs(driver: str) -> None:
+@pytest.mark.parametrize(
+    "signum", [signal.SIGKILL, pytest.param(signal.SIGINT, marks=pytest.mark.real)]
+)
+def test_nothing_outlives_pytest(tmp_path: Path, token: str, signum: int) -> None:
+    check_nothing_outlives_pytest(tmp_path, token, "live", signum)
+
+
+def check_crash_is_raised(driver: str) -> None:
     with (
         pytest.raises(InfrastructureError) as raised,
         weaklink.start(two_tier_plan(), f"driver={driver}") as cluster,
@@ -135,8 +130,11 @@ def test_context_manager_raises_for_a_crash_and_keeps_the_logs(driver: str) -> N
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("driver", ["live", "sim"])
-def test_failed_start_shows_the_log(driver: str) -> None:
+def test_context_manager_raises_for_a_crash_and_keeps_the_logs() -> None:
+    check_crash_is_raised("live")
+
+
+def check_failed_start(driver: str) -> None:
     command = [sys.executable, "-c", "raise SystemExit('no configuration')", "{client}"]
     with pytest.raises(InfrastructureError, match="no configuration") as raised:
         weaklink.start({"system": {"command": command}, "nodes": 1, "driver": driver})
@@ -144,19 +142,11 @@ def test_failed_start_shows_the_log(driver: str) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.needs("hosts: namespaces")
-def test_packet_filter_partitions_but_cannot_disrupt_requests() -> None:
-    with weaklink.start(two_tier_plan(), "driver_options.network_backend=nft") as cluster:
-        with cluster.partition("api", "db"):
-            assert httpx.get(cluster.url("api") + "/backend/0.2", timeout=60).status_code == 502
-        with pytest.raises(FaultError, match="needs TCP relays"):
-            cluster.http_fault("db")
+def test_failed_start_shows_the_log() -> None:
+    check_failed_start("live")
 
 
-@pytest.mark.real
-@pytest.mark.needs("system: postgres", "simulated C code and databases")
-@pytest.mark.parametrize("driver", ["live", "sim"])
-def test_database_url_has_working_credentials(driver: str) -> None:
+def check_database_url(driver: str) -> None:
     import asyncpg
 
     async def query(url: str) -> object:
@@ -170,6 +160,12 @@ def test_database_url_has_working_credentials(driver: str) -> None:
         assert asyncio.run(query(cluster.url())) == 1
 
 
+@pytest.mark.real
+@pytest.mark.needs("system: postgres")
+def test_database_url_has_working_credentials() -> None:
+    check_database_url("live")
+
+
 def test_invalid_plans_are_rejected_with_their_location(tmp_path: Path) -> None:
     plan = tmp_path / "plan.yaml"
     plan.write_text("system:\n  services:\n    api: {command: [x], replics: 2}\nnodse: 1\n")
@@ -178,15 +174,3 @@ def test_invalid_plans_are_rejected_with_their_location(tmp_path: Path) -> None:
     assert [issue.location.line for issue in raised.value.issues] == [3, 4]
     with pytest.raises(PlanError, match="'raft' has no URLs"):
         weaklink.start({"system": "raft"})
-
-
-@pytest.mark.real
-def test_documented_tests_pass_under_xdist(tmp_path: Path) -> None:
-    page = (ROOT / "docs/how-to/pytest.md").read_text()
-    for name, text in re.findall(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", page, re.M | re.S):
-        (tmp_path / name).write_text(text)
-    environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    result = subprocess.run(
-        [*PYTEST, "-n", "2"], cwd=tmp_path, env=environment, capture_output=True, text=True
-    )
-    assert "7 passed" in result.stdout and result.returncode == 0, result.stdout

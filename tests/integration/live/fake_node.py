@@ -30,7 +30,7 @@ def current_role() -> dict[str, object]:
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        body = json.dumps(current_role() if self.path == "/status" else {}).encode()
+        body = json.dumps(current_role() if self.path == "/status" else None).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

@@ -1,4 +1,4 @@
-"""Tests of the log, role and assertion checks on real processes, live and simulated."""
+"""Tests of the log, role and assertion checks on real processes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from typing import Any
 import pytest
 
 import weaklink
+from tests.support.builders.programs import REGISTER_CLIENT
 from tests.support.paths import ROOT
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult
 
@@ -36,12 +35,13 @@ def fake_node_plan(behavior: str) -> dict[str, Any]:
                 "{data}",
                 behavior,
             ],
+            "client": REGISTER_CLIENT,
             "role": {"get": "/status", "name": "role", "epoch": "term"},
             "logs": {"forbid": ["data inconsistency"]},
             "timeout": "20s",
         },
         "nodes": 2,
-        "workload": {"operations": {"ask": {"get": "/"}}},
+        "workload": "load",
         "nemesis": [
             {"fault": "kill", "targets": "n2", "at": at, "duration": "100ms"} for at in (2, 4)
         ],
@@ -65,25 +65,10 @@ def assert_restart_violations_reported(run: RunResult) -> None:
     assert run.results["assertions"].log_excerpts[0].lines[1] == 'details: {"node": "n2"}'
 
 
-@pytest.mark.parametrize("driver", ["live", "sim"])
-def test_logs_and_assertions_of_restarted_node_fail_the_run(driver: str, tmp_path: Path) -> None:
+def test_logs_and_assertions_of_restarted_node_fail_the_run(tmp_path: Path) -> None:
     assert_restart_violations_reported(
-        weaklink.run(fake_node_plan("broken"), f"driver={driver}", results_dir=tmp_path)
+        weaklink.run(fake_node_plan("broken"), "driver=live", results_dir=tmp_path)
     )
-
-
-@pytest.mark.parametrize(("behavior", "verdict"), [("usurper", "invalid"), ("hasty", "valid")])
-def test_second_leader_is_a_violation_unless_seen_only_once(behavior: str, verdict: str) -> None:
-    plan = load_plan(fake_node_plan(behavior), ["driver=sim"])
-    run = run_plan(plan)  # Without a run directory.
-    verdicts = [run.results[name].verdict for name in ("single-leader", "logs", "assertions")]
-    assert verdicts == [verdict, "valid", "valid"]
-    assert not any("assertions-" in note.message for note in run.notes)
-    assert run.assertion_coverage == {
-        "pigs fly": "never true",
-        "a node restarts": "seen",
-        "a node starts once": "seen",
-    }
 
 
 def test_assertions_of_maelstrom_program_are_checked(tmp_path: Path) -> None:

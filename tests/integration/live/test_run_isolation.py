@@ -17,8 +17,9 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.support.builders.programs import REGISTER_CLIENT
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_INTERRUPTED, EXIT_OK, EXIT_USAGE
-from weaklink.harness.drivers.live.hosts import shared_memory, unshare
+from weaklink.harness.drivers.live.hosts import shared_memory
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 
 WEAKLINK_WITH_PLOTS = (sys.executable, "-m", "weaklink.harness.cli.main")
@@ -29,10 +30,9 @@ WEAKLINK = (
     "from weaklink.harness import report; report._list_plotters = lambda *_: {}\n"
     "from weaklink.harness.cli.main import main; raise SystemExit(main())",
 )
-DRIVERS = ("live", "sim")
 SECRET = "invented-key-4711"
 
-# An HTTP server that first runs the code in its second argument.
+# An HTTP server of empty registers, which first runs the code in its second argument.
 SERVER_SOURCE = """
 import os, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -40,14 +40,23 @@ exec(bytes.fromhex(sys.argv[2]))
 class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_): pass
     def do_GET(self):
-        self.send_response(200); self.send_header("Content-Length", 1); self.end_headers()
-        self.wfile.write(b"1")
+        self.send_response(200); self.send_header("Content-Length", 4); self.end_headers()
+        self.wfile.write(b"null")
 class Server(HTTPServer):
     def handle_error(self, *details):
         if not isinstance(sys.exception(), ConnectionError):  # A client may stop at any time.
             super().handle_error(*details)
 Server(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
+# A client of empty registers, which first runs the command in its arguments.
+CLIENT_SOURCE = """
+import json, subprocess, sys
+subprocess.run(sys.argv[1:], stdin=subprocess.DEVNULL)
+for line in sys.stdin:
+    print(json.dumps(dict(id=json.loads(line)["id"], type="ok")), flush=True)
+"""
+# Returns the arguments of `write_plan` with which the clients run a command.
+ClientCommand = Callable[[list[str]], dict[str, Any]]
 # Writes its environment to the file in its first argument.
 DUMP_ENV_SOURCE = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
 SPAWN_DAEMON_SOURCE = (
@@ -83,18 +92,28 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def write_plan(
-    setup: str = "", service: dict[str, Any] | None = None, others: Any = None, **plan: Any
+    setup: str = "",
+    service: dict[str, Any] | None = None,
+    others: Any = None,
+    client: Any = REGISTER_CLIENT,
+    **plan: Any,
 ) -> None:
     command = [sys.executable, "server.py", "{client}", f"{setup.encode().hex()} "]
+    api = {"command": command, "client": client, **(service or {})}
     plan = {
-        "system": {"services": {"api": {"command": command, **(service or {})}, **(others or {})}},
-        "workload": {"operations": {"ping": {"get": "/"}}},
-        "properties": [{"name": "it answers", "eventually": {"get": "/", "expect": 1}}],
+        "system": {"services": {"api": api, **(others or {})}},
+        "workload": "load",  # It only reads.
+        "thresholds": {"min_ok_ops": 0, "min_ok_ops_during_faults": 0, "reads_per_node": 0},
         "time_limit": "1s",
         "recovery_time": "0s",
         **plan,
     }
     Path("plan.yaml").write_text(yaml.safe_dump(plan))
+
+
+def run_in_client(command: list[str]) -> dict[str, Any]:
+    argv = [sys.executable, "-c", CLIENT_SOURCE, *command]
+    return {"client": {"command": argv, "operations": ["read", "write"]}}
 
 
 def run_plan(
@@ -119,8 +138,7 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.1)
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
-def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -> None:
+def check_variables_of_children(driver: str, call: ClientCommand) -> None:
     # Simulated programs can write only to the run directory, which `current` links to.
     def dump_command(name: str) -> list[str]:
         cwd = Path.cwd()
@@ -131,7 +149,7 @@ def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -
         f"runpy.run_path({dump_command('node')[1]!r}); del sys.argv[1]",
         {"environment": {"NAMED": "1"}},
         {"migrate": {"command": [*dump_command("job"), "${PASSWORD}"], "oneshot": True}},
-        workload={"operations": {"ping": {"get": "/"}, "call": {"run": dump_command("client")}}},
+        **call(dump_command("client")),
         nemesis=[{"fault": "exec", "command": dump_command("fault"), "at": "100ms"}],
         concurrency=1,
         rate=20,
@@ -153,6 +171,10 @@ def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -
     assert "invented-password" not in process.stderr
 
 
+def test_children_get_only_named_variables_and_the_log_hides_them() -> None:
+    check_variables_of_children("live", run_in_client)
+
+
 @pytest.fixture
 def short_tmpdir() -> Iterator[Path]:
     """A directory whose path is short enough for the simulator's socket."""
@@ -160,18 +182,7 @@ def short_tmpdir() -> Iterator[Path]:
         yield path
 
 
-@pytest.mark.parametrize(
-    ("driver", "prefix", "is_killed"),
-    [
-        pytest.param("live", (), True, id="live-killed"),
-        pytest.param("live", CONFINED, True, id="live-killed-without-namespaces"),
-        pytest.param("live", CONFINED, False, id="live-without-namespaces"),
-        pytest.param(
-            "sim", (), True, id="sim-killed", marks=pytest.mark.needs("hosts: namespaces")
-        ),
-    ],
-)
-def test_a_run_leaves_no_shared_memory_or_temporary_files(
+def check_nothing_is_left(
     driver: str, prefix: tuple[str, ...], is_killed: bool, short_tmpdir: Path
 ) -> None:
     name = f"weaklink-test-{uuid.uuid4().hex}"
@@ -196,6 +207,17 @@ def test_a_run_leaves_no_shared_memory_or_temporary_files(
             controller.kill()
             Path("/dev/shm", name).unlink(missing_ok=True)
             shared_memory.remove_segments([f"sysv:{segment}" for segment in leftovers()])
+
+
+@pytest.mark.parametrize(
+    ("prefix", "is_killed"),
+    [((), True), (CONFINED, True), (CONFINED, False)],
+    ids=["killed", "killed-without-namespaces", "without-namespaces"],
+)
+def test_a_run_leaves_no_shared_memory_or_temporary_files(
+    prefix: tuple[str, ...], is_killed: bool, short_tmpdir: Path
+) -> None:
+    check_nothing_is_left("live", prefix, is_killed, short_tmpdir)
 
 
 def test_shared_memory_that_existed_before_the_run_is_kept() -> None:
@@ -225,8 +247,7 @@ def test_plan_files_cannot_replace_a_file_outside_the_node_directory() -> None:
     assert Path("mine.conf").read_text() == "mine"
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
-def test_a_trigger_pattern_that_backtracks_ends_the_run(driver: str) -> None:
+def check_backtracking_trigger(driver: str) -> None:
     write_plan(
         "Handler = BaseHTTPRequestHandler; "
         "Handler.log_request = lambda *_: print('a' * 200 + '!', flush=True)",
@@ -237,36 +258,11 @@ def test_a_trigger_pattern_that_backtracks_ends_the_run(driver: str) -> None:
     assert process.returncode == EXIT_USAGE and "^(a|aa)+$" in process.stderr, process.stdout
 
 
-@pytest.mark.skipif(not unshare.has_admin_capability(), reason="mounting needs root")
-def test_simulated_programs_cannot_delete_files_on_other_mounts() -> None:
-    victims = ["/srv/with space/file", "/srv/sibling/file", "/srv/file"]
-    write_plan(
-        f"for path in {victims}:\n"
-        "    try: os.remove(path)\n"
-        "    except OSError as error: print(path, error.errno, flush=True)"
-    )
-    script = """
-    mount -t tmpfs none /srv; mkdir "/srv/with space" /srv/sibling
-    mount -t tmpfs none "/srv/with space"; touch "/srv/with space/file" /srv/sibling/file /srv/file
-    "$@" >&2; find /srv -name file
-    """
-    process = run_plan("sim", prefix=("unshare", "--mount", "sh", "-ec", script, "sh"))
-    assert sorted(process.stdout.splitlines()) == sorted(victims), process.stderr
-    errors = Path("results/latest/api1/node.log").read_text().splitlines()
-    assert errors == ["/srv/sibling/file 30", "/srv/file 30"]  # EROFS; the mount has an overlay
+def test_a_trigger_pattern_that_backtracks_ends_the_run() -> None:
+    check_backtracking_trigger("live")
 
 
-def test_a_low_limit_on_open_files_is_raised_or_reported() -> None:
-    write_plan()
-    soft = run_plan("sim", prefix=("sh", "-c", 'ulimit -Sn 64; exec "$@"', "sh"))
-    assert soft.returncode == EXIT_OK, soft.stdout
-    hard = run_plan("sim", prefix=("sh", "-c", 'ulimit -n 64; exec "$@"', "sh"))
-    assert hard.returncode == EXIT_ERROR and "ulimit -n" in hard.stdout
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root needs a user namespace")
-@pytest.mark.parametrize("driver", DRIVERS)
-def test_run_as_non_root_without_namespaces_suggests_user_flag(
+def check_user_flag_is_suggested(
     driver: str,
 ) -> None:
     write_plan(service={"run_as_non_root": True})
@@ -274,17 +270,9 @@ def test_run_as_non_root_without_namespaces_suggests_user_flag(
     assert process.returncode == EXIT_ERROR and "--user" in process.stdout
 
 
-@pytest.mark.needs("system: postgres")
-def test_postgres_ignores_pg_variables_and_skips_missing_tables() -> None:
-    database = {"db": {"postgres": {"setup": "create table t (id int)"}}}
-    write_plan(
-        system={"services": database},
-        workload={"operations": {"add": {"sql": "insert into t values (1)"}}},
-        properties=[{"name": "rows", "eventually": {"sql": "select max(id) from t", "expect": 1}}],
-    )
-    process = run_plan("live", PGSSLMODE="require", PGTARGETSESSIONATTRS="standby")
-    assert process.returncode == EXIT_OK, process.stdout
-    assert '"kv"' not in Path("results/latest/db1/node.log").read_text()
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root needs a user namespace")
+def test_run_as_non_root_without_namespaces_suggests_user_flag() -> None:
+    check_user_flag_is_suggested("live")
 
 
 def find_sleep_pids(duration: str) -> list[int]:
@@ -297,9 +285,7 @@ def find_sleep_pids(duration: str) -> list[int]:
     return pids
 
 
-@pytest.mark.parametrize("is_killed", [False, True], ids=["finished", "killed"])
-@pytest.mark.parametrize("driver", DRIVERS)
-def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> None:
+def check_background_processes_end(driver: str, is_killed: bool, call: ClientCommand) -> None:
     duration = f"600.{uuid.uuid4().int % 10**9}"
 
     def daemon(name: str) -> list[str]:
@@ -315,7 +301,7 @@ def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> 
                 "oneshot": True,
             }
         },
-        workload={"operations": {"ping": {"get": "/"}, "call": {"run": daemon("client")}}},
+        **call(daemon("client")),
         nemesis=[{"fault": "exec", "command": daemon("fault"), "at": "100ms"}],
         time_limit="1h" if is_killed else "2s",
         concurrency=1,
@@ -337,8 +323,12 @@ def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> 
                 os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
-def test_command_file_has_no_secret_during_the_run(driver: str) -> None:
+@pytest.mark.parametrize("is_killed", [False, True], ids=["finished", "killed"])
+def test_background_processes_end_with_the_run(is_killed: bool) -> None:
+    check_background_processes_end("live", is_killed, run_in_client)
+
+
+def check_command_file(driver: str) -> None:
     server = [sys.executable, "server.py", "{client}", "20", "--key=${KEY}"]
     write_plan(service={"command": server}, time_limit="1h")
     recorded = Path("results/current/api1/command")
@@ -351,12 +341,16 @@ def test_command_file_has_no_secret_during_the_run(driver: str) -> None:
     assert recorded.read_text().endswith("'--key=${KEY}'")
 
 
-@pytest.mark.usefixtures("default_plots")
-def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -> None:
-    value = "ab{node}{Sekr3t}{{x}}{1..5}{a|b}{order.id}{each_peer}cd"
+def test_command_file_has_no_secret_during_the_run() -> None:
+    check_command_file("live")
 
-    def save_command(name: str) -> list[str]:
-        return ["sh", "-c", f'printf %s "$0" > {Path.cwd()}/{name}.seen', "${TOKEN}"]
+
+def save_command(name: str) -> list[str]:
+    return ["sh", "-c", f'printf %s "$0" > {Path.cwd()}/{name}.seen', "${TOKEN}"]
+
+
+def check_braces_in_variable(client_sites: list[str], **plan: Any) -> None:
+    value = "ab{node}{Sekr3t}{{x}}{1..5}{a|b}{order.id}{each_peer}cd"
 
     write_plan(
         f"see = lambda name, text: open('{Path.cwd()}/' + name + '.seen', 'w').write(text)\n"
@@ -369,18 +363,7 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
             "files": {"conf": "${TOKEN}"},
             "post_start": save_command("post_start"),
         },
-        workload={
-            "operations": {
-                "ping": {"get": "/request", "headers": {"K": "${TOKEN}"}},
-                "call": {"run": save_command("client")},
-            }
-        },
-        properties=[
-            {
-                "name": "p",
-                "eventually": {"get": "/query", "headers": {"K": "${TOKEN}"}, "expect": 1},
-            }
-        ],
+        **plan,
         nemesis=[{"fault": "exec", "command": save_command("fault"), "at": "100ms"}],
         time_limit="2s",
         concurrency=1,
@@ -390,7 +373,7 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
     process = run_plan("live", "-v", program=WEAKLINK_WITH_PLOTS, TOKEN=value, SET="set")
 
     seen = {path.stem: path.read_text() for path in Path().glob("*.seen")}
-    call_sites = ("environment", "file", "post_start", "request", "client", "query", "fault")
+    call_sites = ("environment", "file", "post_start", "fault", *client_sites)
     assert seen == {**dict.fromkeys(call_sites, value), "default": "api1/set"}, process.stderr
     saved = [path.read_bytes() for path in Path("results").rglob("*") if path.is_file()]
     assert not any(
@@ -399,29 +382,14 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
     )
 
 
-@pytest.mark.parametrize(
-    ("call_site", "signum"),
-    [
-        ("fault", signal.SIGINT),
-        ("fault", signal.SIGHUP),
-        ("post_start", signal.SIGTERM),
-        ("oneshot", signal.SIGTERM),
-        ("client", signal.SIGTERM),
-        ("property", signal.SIGTERM),
-    ],
-)
-def test_a_signal_stops_a_live_run_during_a_long_command(call_site: str, signum: int) -> None:
-    duration = f"600.{uuid.uuid4().int % 10**9}"
-    # The daemon keeps the command's output open after the command has been killed.
-    command = ["sh", "-c", f"setsid sleep {duration} & sleep {duration}"]
-    plans: dict[str, dict[str, Any]] = {
-        "fault": {"nemesis": [{"fault": "exec", "command": command, "at": "0s", "timeout": "1h"}]},
-        "post_start": {"service": {"post_start": command, "startup_timeout": "1h"}},
-        "oneshot": {"others": {"job": {"command": command, "oneshot": True}}},
-        "client": {"workload": {"operations": {"call": {"run": command}}}},
-        "property": {"properties": [{"name": "p", "always": {"run": command}}]},
-    }
-    write_plan(time_limit="1h", concurrency=1, **plans[call_site])
+@pytest.mark.usefixtures("default_plots")
+def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -> None:
+    request = {"get": "/request", "headers": {"K": "${TOKEN}"}}
+    check_braces_in_variable(["request"], client={"http": {"read": request, "write": request}})
+
+
+def check_signal_stops_command(plan: dict[str, Any], duration: str, signum: int) -> None:
+    write_plan(time_limit="1h", concurrency=1, **plan)
     with subprocess.Popen(
         [*WEAKLINK, "run", "plan.yaml", "--driver", "live"],
         preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
@@ -435,6 +403,33 @@ def test_a_signal_stops_a_live_run_during_a_long_command(call_site: str, signum:
             controller.kill()
             for pid in find_sleep_pids(duration):
                 os.kill(pid, signal.SIGKILL)
+
+
+def make_long_command() -> tuple[list[str], str]:
+    """Return a command that sleeps in two processes, and the duration that identifies them."""
+    duration = f"600.{uuid.uuid4().int % 10**9}"
+    # The daemon keeps the command's output open after the command has been killed.
+    command = ["sh", "-c", f"setsid sleep {duration} & sleep {duration}"]
+    return command, duration
+
+
+@pytest.mark.parametrize(
+    ("call_site", "signum"),
+    [
+        ("fault", signal.SIGINT),
+        ("fault", signal.SIGHUP),
+        ("post_start", signal.SIGTERM),
+        ("oneshot", signal.SIGTERM),
+    ],
+)
+def test_a_signal_stops_a_live_run_during_a_long_command(call_site: str, signum: int) -> None:
+    command, duration = make_long_command()
+    plans: dict[str, dict[str, Any]] = {
+        "fault": {"nemesis": [{"fault": "exec", "command": command, "at": "0s", "timeout": "1h"}]},
+        "post_start": {"service": {"post_start": command, "startup_timeout": "1h"}},
+        "oneshot": {"others": {"job": {"command": command, "oneshot": True}}},
+    }
+    check_signal_stops_command(plans[call_site], duration, signum)
 
 
 def test_parallel_runs_are_saved_and_redacted_before_sighup_ends_the_command() -> None:
@@ -477,17 +472,12 @@ def read_tree(root: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in paths}
 
 
-@pytest.mark.parametrize(
-    ("driver", "prefix"),
-    [
-        pytest.param("live", (), id="live", marks=pytest.mark.needs("hosts: namespaces")),
-        pytest.param("sim", (), id="sim", marks=pytest.mark.needs("hosts: namespaces")),
-        pytest.param("live", CONFINED, id="live-without-namespaces"),
-        pytest.param("sim", CONFINED, id="sim-without-namespaces", marks=pytest.mark.real),
-    ],
-)
-def test_programs_share_a_cwd_that_survives_kills_and_leave_the_original_unchanged(
-    driver: str, prefix: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def check_shared_cwd(
+    driver: str,
+    prefix: tuple[str, ...],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    **plan: Any,
 ) -> None:
     app = tmp_path / "project" / "app"
     files = {
@@ -510,19 +500,12 @@ def test_programs_share_a_cwd_that_survives_kills_and_leave_the_original_unchang
     overlaid = "" if prefix else f"{app}/absolute ../sibling .venv/new"
     service = {"cwd": "app", "files": {"app.conf": "conf"}, "environment": {"OVERLAID": overlaid}}
     migration = [sys.executable, "-c", "open('app.db', 'a').write('+job')"]
-    query = [sys.executable, "-c", "print(open('app.db').read())"]
-    expected = "mine+job+server+server"
     write_plan(
         CHANGE_FILES_SOURCE,
         {**service, "depends_on": "migrate"},
         {"migrate": {"command": migration, "cwd": "app", "oneshot": True}},
         nemesis=[{"fault": "kill", "at": "200ms", "duration": "100ms"}],
-        properties=[
-            {
-                "name": "commands see the files",
-                "eventually": {"run": query, "service": "api", "expect": expected, "settle": "0s"},
-            }
-        ],
+        **plan,
     )
     before = read_tree(tmp_path)
 
@@ -537,8 +520,20 @@ def test_programs_share_a_cwd_that_survives_kills_and_leave_the_original_unchang
     assert ("ran in a copy" in " ".join(process.stdout.split())) == bool(prefix)
 
 
-@pytest.mark.parametrize("driver", ["sim", pytest.param("live", marks=pytest.mark.real)])
-def test_env_file_is_loaded_and_only_secrets_are_redacted(driver: str) -> None:
+@pytest.mark.parametrize(
+    "prefix",
+    [
+        pytest.param((), id="namespaces", marks=pytest.mark.needs("hosts: namespaces")),
+        pytest.param(CONFINED, id="without-namespaces"),
+    ],
+)
+def test_programs_share_a_cwd_that_survives_kills_and_leave_the_original_unchanged(
+    prefix: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check_shared_cwd("live", prefix, tmp_path, monkeypatch)
+
+
+def check_env_file(driver: str) -> None:
     Path("app.env").write_text(
         f"API_TOKEN={SECRET}\nMODE='{{node}} ${{HOME}}'\nLEAK=${{OTHER}}\nDB=/var/dev.db\n"
     )
@@ -561,6 +556,11 @@ def test_env_file_is_loaded_and_only_secrets_are_redacted(driver: str) -> None:
     assert "|lose-writes|" in read_node_log()
     Path("app.env").unlink()
     assert run_command("check") == EXIT_OK
+
+
+@pytest.mark.real
+def test_env_file_is_loaded_and_only_secrets_are_redacted() -> None:
+    check_env_file("live")
 
 
 def read_node_log() -> str:

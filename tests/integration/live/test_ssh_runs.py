@@ -21,6 +21,7 @@ from tests.integration.live.test_log_role_assertion_checks import (
     assert_restart_violations_reported,
     fake_node_plan,
 )
+from tests.integration.live.test_run_isolation import run_in_client
 from tests.support.builders.quorum_store import make_quorum_store_plan
 from tests.support.live.driver_on_hosts import LiveDriverOnHosts
 from tests.support.live.leaked_processes import wait_for_leaked_processes
@@ -158,9 +159,8 @@ def test_remote_nodes_get_clean_environment_and_commands_are_logged(
 ) -> None:
     service = {"command": ["sh", "-c", "env; sleep 100"], "environment": {"NAMED": "1"}}
     plan = {
-        "system": {"services": {"worker": service}},
-        "workload": {"operations": {"nothing": {"run": ["true"]}}},
-        "properties": [{"name": "runs", "always": {"run": ["echo", "1"], "expect": {"equals": 1}}}],
+        "system": {"services": {"worker": service | run_in_client(["true"])}},
+        "workload": "load",
         "driver": "live",
         "hosts": list(sshd.hosts)[:1],
         "time_limit": "1s",
@@ -183,9 +183,8 @@ def test_uploaded_executable_and_module_run_without_root(
     Path("worker.py").write_text("import time\nprint('working', flush=True)\ntime.sleep(100)\n")
     service = {"command": ["./start", "-m", "worker"], "healthcheck": {"log": "working"}}
     plan = {
-        "system": {"services": {"worker": service}},
-        "workload": {"operations": {"nothing": {"run": ["true"]}}},
-        "properties": [{"name": "runs", "always": {"run": ["echo", "1"], "expect": {"equals": 1}}}],
+        "system": {"services": {"worker": service | run_in_client(["true"])}},
+        "workload": "load",
         "driver": "live",
         "hosts": sshd.list_urls("guest")[:1],
         "time_limit": "1s",

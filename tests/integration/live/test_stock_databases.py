@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.programs import REGISTER_CLIENT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.drivers.live.external_launcher import RUN_AS_NOBODY_PREFIX
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
@@ -97,11 +97,10 @@ def test_results_list_every_difference_from_a_stock_server(database: str, tmp_pa
     path = tmp_path / "service.json"
     dump = {"command": [sys.executable, "dump.py", "{db}", str(path)], "oneshot": True}
     dump["files"] = {"dump.py": DUMP_SETTINGS}
-    ping = {"redis": ["PING"]} if database == "redis" else {"sql": "select 1"}
     result = run(
         tmp_path,
         system={"services": {"db": database, "dump": dump}},
-        workload={"operations": {"ping": ping}},
+        workload="register",
     )
     assert result.directory is not None
     (saved,) = json.loads((result.directory / "results.json").read_text())["changed_settings"]
@@ -113,27 +112,6 @@ def test_results_list_every_difference_from_a_stock_server(database: str, tmp_pa
     assert different - listed - DERIVED == set()
     page = (result.directory / "report.html").read_text()
     assert [name for name in listed if name not in page] == []
-
-
-@pytest.mark.needs("system: redis")
-@pytest.mark.parametrize(
-    ("options", "verdict"),
-    [({}, Verdict.INVALID), ({"settings": {"appendonly": True}}, Verdict.VALID)],
-)
-def test_killed_redis_loses_jobs_unless_it_is_made_durable(
-    options: dict[str, Any], verdict: Verdict, tmp_path: Path
-) -> None:
-    kept = {"redis": ["LRANGE", "jobs", 0, -1], "expect": {"contains_each": "{job.unique}"}}
-    result = run(
-        tmp_path,
-        system={"services": {"queue": {"redis": options}}},
-        workload={"operations": {"job": {"redis": ["LPUSH", "jobs", "{unique}"]}}},
-        properties=[{"name": "jobs are kept", "eventually": kept}],
-        nemesis=[{"fault": "kill", "targets": "queue", "at": "1s", "duration": "200ms"}],
-        driver="sim",
-        time_limit="3s",
-    )
-    assert result.results["jobs are kept"].verdict == verdict
 
 
 @pytest.mark.parametrize(
@@ -159,21 +137,6 @@ def test_permanent_setup_error_is_not_retried(services: dict[str, Any], tmp_path
     assert raised.value.code == ErrorCode.SETUP_REJECTED
 
 
-@pytest.mark.needs("system: postgres")
-def test_oneshot_request_waits_for_a_slow_setup(tmp_path: Path) -> None:
-    services = {
-        "db": {"postgres": {"setup": ["select pg_sleep(2)", "create table t (n int)"]}},
-        "seed": {"sql": "insert into t values (1)", "oneshot": True},
-    }
-    result = run(
-        tmp_path,
-        system={"services": services},
-        workload={"operations": {"ping": {"sql": "select 1"}}},
-        properties=[{"name": "seeded", "eventually": {"sql": "select n from t", "expect": 1}}],
-    )
-    assert result.results["seeded"].verdict == Verdict.VALID
-
-
 @pytest.mark.parametrize(
     ("fault", "program"),
     [
@@ -189,8 +152,15 @@ def test_missing_program_of_a_fault_is_an_error_before_any_node_starts(
     with pytest.raises(WeaklinkError) as raised:
         run(
             tmp_path,
-            system={"services": {"api": {"command": ["touch", f"{started}", "{client}"]}}},
-            workload={"operations": {"ping": {"get": "/"}}},
+            system={
+                "services": {
+                    "api": {
+                        "command": ["touch", f"{started}", "{client}"],
+                        "client": REGISTER_CLIENT,
+                    }
+                }
+            },
+            workload="register",
             nemesis=[{**fault, "at": "100ms"}],
         )
     assert raised.value.code == ErrorCode.DEPENDENCY_MISSING

@@ -12,6 +12,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from tests.support.builders.programs import REGISTER_CLIENT
 from tests.support.seeds import Seeds
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
@@ -38,7 +39,6 @@ from weaklink.nemesis.network import PartitionNemesis, PartitionOptions, partiti
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]
 
 THREE_GROUPS = "fault: partition, groups: [[n1, n2], [n3, n4], [n5]], at: 1s, duration: 2s"
-GET_HOME = {"operations": {"home": {"get": "/"}}}
 WEB_SERVER = ["python3", "-m", "http.server", "{client}"]
 
 
@@ -316,13 +316,10 @@ def test_rate_must_be_positive(rate: float) -> None:
 
 
 def test_clients_per_node_count_the_replicas_of_services() -> None:
-    system = {"services": {"api": {"command": WEB_SERVER, "replicas": 7}}}
-    assert make_plan(system=system, workload=GET_HOME, concurrency="2n").concurrency == 14
-
-
-def test_clients_per_node_are_refused_for_a_compose_file() -> None:
-    system = {"compose": "compose.yaml"}
-    assert "concurrency" in list_error_paths(system=system, workload=GET_HOME, concurrency="2n")
+    system = {
+        "services": {"api": {"command": WEB_SERVER, "client": REGISTER_CLIENT, "replicas": 7}}
+    }
+    assert make_plan(system=system, driver="live", concurrency="2n").concurrency == 14
 
 
 @pytest.mark.parametrize("name", ["linearizable", "revisions", "other", *AUXILIARY_CHECKS])
@@ -330,16 +327,6 @@ def test_checker_cannot_replace_another_check(name: str) -> None:
     checkers = ["revisions", "linearizable:other"]
     make_plan(checkers=checkers)
     assert list_error_paths(checkers=[*checkers, f"mine:{name}"]) == ["checkers.2"]
-
-
-@pytest.mark.parametrize("name", ["operation-assertions", "other", "availability", "logs"])
-def test_property_cannot_replace_another_check(name: str) -> None:
-    assert list_error_paths(
-        system={"services": {"api": {"command": WEB_SERVER}}},
-        workload=GET_HOME,
-        checkers=["mine:other"],
-        properties=[{"name": name, "always": {"get": "/count", "expect": 0}}],
-    ) == ["properties.0.name"]
 
 
 @pytest.mark.parametrize("nodes", [1, 2])
@@ -380,8 +367,11 @@ def test_clock_fault_is_refused_only_if_it_targets_a_go_program(
         Path("bin", name).write_bytes(content)
         Path("bin", name).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
-    system = {"services": {"api": {"command": WEB_SERVER}, "store": service}}
-    keys: dict[str, Any] = {"system": system, "workload": GET_HOME, "driver": "live"}
+    system = {
+        "services": {"api": {"command": WEB_SERVER, "client": REGISTER_CLIENT}, "store": service}
+    }
+    workload = {"name": "register", "service": "api"}
+    keys: dict[str, Any] = {"system": system, "workload": workload, "driver": "live"}
 
     assert list_error_paths("fault: bump-clock, targets: store", **keys) == ["nemesis.0"]
     make_plan("fault: bump-clock, targets: api", **keys)

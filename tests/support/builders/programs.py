@@ -12,6 +12,11 @@ from weaklink.systems.services.client_config import ClientOptions
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.program_options import ProgramOptions
 
+# The `client` of a program, for the workloads `register` and `load`.
+REGISTER_CLIENT = {
+    "http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}
+}
+
 
 def make_program(nodes: int = 3, **options: Any) -> ProgramSystem:
     return ProgramSystem(nodes, convert_options(ProgramOptions, options))

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 
-from apps.tests.support.compose_files import require_compose
 from tests.support.builders.histories import build_history, fault_op
 from tests.support.fakes.nemesis_cluster import (
     FakeFaultCluster,
@@ -86,19 +84,6 @@ def test_maelstrom_program_is_rejected() -> None:
     with pytest.raises(PlanError, match="does not support corrupt-file") as error:
         load_plan(plan | {"driver": "live", "nemesis": [{"fault": CORRUPT_FILE}]})
     assert len(error.value.issues) == 1
-
-
-def test_container_is_rejected(tmp_path: Path) -> None:
-    require_compose()
-    file = tmp_path / "compose.yaml"
-    file.write_text("services: {api: {image: api, ports: ['80']}}")
-    plan = {
-        "system": {"compose": str(file)},
-        "workload": {"operations": {"look": {"get": "/"}}},
-        "nemesis": [{"fault": CORRUPT_FILE, "targets": "api", "allow_outage": True}],
-    }
-    with pytest.raises(PlanError, match="a container has no data directory"):
-        load_plan(plan)
 
 
 def test_fuzzer_neither_adds_nor_widens_corruption() -> None:

@@ -23,7 +23,8 @@ def find_issues(text: str, **options: Any) -> list[str]:
     api = {"command": ["api", "{client}"], "env_file": ".env", **options}
     plan = {
         "system": {"services": {"api": api, "db": "postgres"}},
-        "workload": {"operations": {"ping": {"get": "/"}}},
+        "workload": {"name": "register", "service": "db"},
+        "driver": "live",
     }
     try:
         load_plan(plan)

@@ -356,9 +356,10 @@ def test_exponential_alias_expansion_is_rejected(tmp_path: Path) -> None:
         load_plan(path)
 
 
-@pytest.mark.parametrize(
-    "text", ["30", "1.10", "010", "1e3", "1.0e+3", "0x1F", "1_0", "yes", "True"]
-)
+SCALAR_SPELLINGS = ["30", "1.10", "010", "1e3", "1.0e+3", "0x1F", "1_0", "yes", "True"]
+
+
+@pytest.mark.parametrize("text", SCALAR_SPELLINGS)
 def test_environment_values_keep_their_spelling(tmp_path: Path, text: str) -> None:
     variables = f"environment: {{A: {text}}}"
     rest = f"\nworkload: register\nnemesis: {{fault: upgrade, to: {{{variables}}}}}"
@@ -369,7 +370,5 @@ def test_environment_values_keep_their_spelling(tmp_path: Path, text: str) -> No
     assert plan.nemesis[0].options["to"] == {"environment": {"A": text}}
 
     services = f"services: {{api: {{{variables}}}}}"
-    for system in (services, f"compose: c.yaml, variables: {{A: {text}}}, {services}"):
-        plan = read_plan_text(tmp_path, f"system: {{{system}}}{rest}")
-        assert plan.system.options["services"]["api"]["environment"] == {"A": text}
-    assert plan.system.options["variables"] == {"A": text}
+    plan = read_plan_text(tmp_path, f"system: {{{services}}}{rest}")
+    assert plan.system.options["services"]["api"]["environment"] == {"A": text}

@@ -11,12 +11,8 @@ import pytest
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
-from tests.support.builders.histories import build_history, fault_op, ok_op, pending_op
-from tests.unit.checker.run.test_evidence import ORDER, PROPERTY, make_plan
-from tests.unit.checker.run.test_faults_applied import partition_events
-from tests.unit.checker.run.test_thresholds import failed_op
-from weaklink.harness.analysis.operation_counts import OperationCounts
-from weaklink.harness.cli.summary import format_checks, format_run_summary
+from tests.support.builders.histories import build_history, fault_op
+from weaklink.harness.cli.summary import format_run_summary
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
@@ -38,50 +34,6 @@ CHECKS: dict[str, dict[str, Any]] = {
 }
 
 
-def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
-    plan = make_plan(
-        nemesis=[
-            {"fault": "kill", "targets": "api.one"},
-            {"fault": "partition", "links": [["api1", "api2"]]},
-        ]
-    )
-    kills = [
-        fault_op(time, f, fault="kill", package="kill", state=state, targets=[node])
-        for start, node in ((30, "api1"), (50, "api2"))
-        for time, f, state in ((start, "kill", "installed"), (start + 10, "start", "healed"))
-    ]
-    history = build_history(
-        partition_events(10, 20, dropped=1),
-        *kills,
-        ok_op(0, 1, 0, "order", {}),
-        ok_op(5, 12, 0, "order", {}),
-        ok_op(15, 25, 0, "order", {}),
-        failed_op(44, 45, 0, "order", "status-409"),
-        pending_op(70, 0, "order", {}),
-    )
-    recovery = {"evidence": "after 7 s", "recovery_ns": 7, "warning": "late"}
-    results = {
-        PROPERTY["name"]: CheckResult(Verdict.VALID, data={"evidence": "evaluated 14 times"}),
-        "availability": CheckResult(Verdict.VALID, data=recovery),
-    }
-    outcomes = compare_all_with_expected(results, plan)
-    evidence = collect_evidence(plan, history, outcomes)
-    assert evidence.operations == {"order": OperationCounts(3, 1, 1, 1, 2)}
-    assert evidence.faults == (
-        FaultCount("partition", "api1<->api2", 1, ("[n1] | [n2]",)),
-        FaultCount("kill", "api", 2, ("api1", "api2")),
-    )
-    assert (evidence.recovery_ns, evidence.warnings) == (7, {"availability": "late"})
-    assert format_checks(outcomes, evidence) == [
-        "operations  order: 3 ok (1 during faults), 1 failed, 1 unknown",
-        "faults      partition api1<->api2 x1: [n1] | [n2]",
-        "            kill api x2: api1; api2",
-        "properties  no debt: evaluated 14 times",
-        "recovery    after 7 s",
-        "warning     availability: late",
-    ]
-
-
 def test_evidence_omits_targets_that_a_fault_skipped() -> None:
     invocation = (10, "nemesis", "info", "pause", {"targets": ["n2", "n3"]})
     _, completion = fault_op(10, "pause", state="installed", targets=["n3"])
@@ -91,6 +43,17 @@ def test_evidence_omits_targets_that_a_fault_skipped() -> None:
 
 def test_default_plan_disables_nothing() -> None:
     assert find_disabled_checks(PLAN, CHECKS) == ()
+
+
+def check_setting_is_listed(
+    changes: dict[str, Any], setting: str, check_turned_off: str | None
+) -> None:
+    plan = replace(PLAN, **changes)
+    assert [item.setting for item in find_disabled_checks(plan, CHECKS)] == [setting]
+    results = {name: CheckResult(Verdict.VALID, data=data) for name, data in CHECKS.items()}
+    outcomes = compare_all_with_expected(results, plan)
+    turned_off = next((name for name in CHECKS if outcomes[name].is_disabled), None)
+    assert turned_off == check_turned_off
 
 
 @pytest.mark.parametrize(
@@ -116,20 +79,6 @@ def test_default_plan_disables_nothing() -> None:
         ),
         ({"workload": ComponentSpec("set", {"duplicates": True})}, "workload.duplicates", None),
         ({"workload": ComponentSpec("append", {"allow": ["G1a"]})}, "workload.allow", None),
-        (
-            {
-                "workload": ComponentSpec(
-                    "operations", {"operations": {"a": ORDER | {"min_ok_ops": 0}}}
-                )
-            },
-            "workload.operations.a.min_ok_ops",
-            None,
-        ),
-        (
-            {"properties": ({"name": "p", "eventually": {"ignore_others": True}},)},
-            "properties.0.eventually.ignore_others",
-            None,
-        ),
         ({"logs": LogRules(builtin_patterns=False)}, "logs.builtin_patterns", None),
         (
             {"system": ComponentSpec("services", {"services": {"db": {"logs": {"allow": "x"}}}})},
@@ -141,12 +90,7 @@ def test_default_plan_disables_nothing() -> None:
 def test_setting_that_weakens_a_check_is_listed(
     changes: dict[str, Any], setting: str, check_turned_off: str | None
 ) -> None:
-    plan = replace(PLAN, **changes)
-    assert [item.setting for item in find_disabled_checks(plan, CHECKS)] == [setting]
-    results = {name: CheckResult(Verdict.VALID, data=data) for name, data in CHECKS.items()}
-    outcomes = compare_all_with_expected(results, plan)
-    turned_off = next((name for name in CHECKS if outcomes[name].is_disabled), None)
-    assert turned_off == check_turned_off
+    check_setting_is_listed(changes, setting, check_turned_off)
 
 
 def test_disabled_check_is_shown_as_disabled_in_every_output(tmp_path: Path) -> None:

@@ -71,22 +71,6 @@ def test_operation_must_succeed_in_some_run(
     assert codes == (["operation-not-tested"] if is_gap else [])
 
 
-@pytest.mark.parametrize(("options", "is_gap"), [({}, True), ({"min_ok_ops": 0}, False)])
-def test_custom_operation_must_succeed_unless_it_is_optional(
-    options: dict[str, int], is_gap: bool
-) -> None:
-    base = load_plan(
-        {
-            "system": {"command": ["python", "-m", "http.server", "{client}"]},
-            "workload": {"operations": {"buy": {"post": "/orders", **options}}},
-        }
-    )
-    evidence = CampaignEvidence()
-    evidence.add(base, make_run_with_data("stats", {"by_f": {"buy": {"fail": 50}}}))
-    codes = [gap.code for gap in evidence.find_gaps()]
-    assert codes == (["operation-not-tested"] if is_gap else [])
-
-
 @pytest.mark.parametrize(
     ("applied", "load", "is_gap"), [([0, 0], 1, True), ([0, 1, 0], 1, False), ([1], 0, True)]
 )

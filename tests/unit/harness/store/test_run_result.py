@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.paths import ROOT
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.store.run_result import (
     CheckOutcome,
-    compare_all_with_expected,
     compare_with_expected,
     failure_signatures,
     format_headline,
@@ -95,10 +92,3 @@ def test_violation_with_a_counterexample_provides_the_headline() -> None:
         Verdict.INVALID, Verdict.VALID, "3 of 9 missing", anomalies=("3 of 9 missing",)
     )
     assert format_headline({"assertions": assertion, "each job is done": lost}) == "3 of 9 missing"
-
-
-def test_only_the_plans_properties_are_marked_as_properties() -> None:
-    plan = read_plan(ROOT / "apps/docs/examples/shop.yaml")
-    names = ["no order is charged twice", "my own checker"]
-    checked = compare_all_with_expected(dict.fromkeys(names, CheckResult(Verdict.VALID)), plan)
-    assert [checked[name].is_property for name in names] == [True, False]

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import pytest
 
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems import EXTERNAL_SYSTEMS
@@ -31,14 +29,13 @@ SHOP_SERVICES = {
     "api": {**API_SERVICE, "replicas": 2, "depends_on": ["tables", "queue"]},
     "order-worker": {"command": ["work", "{api2}"], "replicas": 3, "depends_on": ["api"]},
 }
-ORDER_OPERATIONS = {"order": {"post": "/orders", "json": {"id": "{unique}"}}}
 
 
 def shop_plan(**overrides: Any) -> dict[str, Any]:
     """Return the plan of an example shop, with top-level keys replaced by `overrides`."""
     plan = {
         "system": {"services": SHOP_SERVICES},
-        "workload": {"operations": ORDER_OPERATIONS},
+        "workload": {"name": "register", "service": "db"},
         "driver": "live",
     }
     return {**plan, **overrides}
@@ -57,21 +54,13 @@ def plan_issues(**overrides: Any) -> list[tuple[str, str]]:
     return [(issue.path, issue.code) for issue in error.value.issues]
 
 
-def test_nodes_are_named_by_service_and_clients_use_http_service() -> None:
-    plan = load_plan(shop_plan())
-    system = ResolvedPlan(plan).system
-    assert system.name == "api" and system.nodes == ("api1", "api2")
-    assert system.managers == ("db1", "queue1", "order-worker1", "order-worker2", "order-worker3")
-    assert plan.nodes == 7
+def reports_state(workload: Any) -> bool:
+    plan = shop_plan(system={"services": {"db": "postgres"}}, workload=workload)
+    return ResolvedPlan(load_plan(plan)).system.reports_state
 
 
-def test_database_is_asked_for_its_final_state_only_if_it_has_the_built_in_tables() -> None:
-    def reports_state(workload: Any) -> bool:
-        plan = shop_plan(system={"services": {"db": "postgres"}}, workload=workload)
-        return ResolvedPlan(load_plan(plan)).system.reports_state
-
+def test_database_with_the_built_in_tables_is_asked_for_its_final_state() -> None:
     assert reports_state("register")
-    assert not reports_state({"operations": {"look": {"sql": "select 1"}}})
 
 
 def test_services_start_after_those_that_they_depend_on() -> None:
@@ -82,12 +71,6 @@ def test_services_start_after_those_that_they_depend_on() -> None:
         ["api1", "api2"],
         ["order-worker1", "order-worker2", "order-worker3"],
     ]
-
-
-def test_name_of_an_operation_does_not_make_it_read_only() -> None:
-    workload = {"operations": {"read": {"post": "/search"}, "order": {"post": "/orders"}}}
-    application = load_built_plan(shop_plan(workload=workload)).application
-    assert application and not application.clients.client_settings.read_operations
 
 
 def test_service_placeholders_expand_to_addresses() -> None:
@@ -106,14 +89,6 @@ def test_service_placeholders_expand_to_addresses() -> None:
     assert launch.environment["Q"] == str(node_ports["queue1"]["client"])
     worker = system.launch(addresses["order-worker2"], addresses, "/x")
     assert worker.argv == ("work", f"http://127.0.0.1:{node_ports['api2']['client']}")
-
-
-def test_single_system_accepts_custom_operations() -> None:
-    plan = shop_plan(
-        system="postgres", workload={"operations": {"add": {"sql": "insert {unique}"}}}
-    )
-    system = ResolvedPlan(load_plan(plan | {"nodes": 2})).system
-    assert (system.name, system.nodes) == ("postgres", ("n1", "n2"))
 
 
 @pytest.mark.parametrize(
@@ -147,40 +122,6 @@ def test_error_has_the_path_of_its_service(service: Any, path: str, code: str) -
     ]
 
 
-def test_errors_in_services_operations_and_properties_are_reported_together(tmp_path: Path) -> None:
-    file = tmp_path / "plan.yaml"
-    file.write_text(
-        """system:
-  services:
-    api: {command: [api, "{client}"], replicas: many}
-    db: {redis: {fsnc: always}}
-workload:
-  operations:
-    login: {post: /login, fomr: {user: a}}
-properties:
-  - name: it answers
-    always: {get: /, expect: {mni: 1}}
-"""
-    )
-    with pytest.raises(PlanError) as error:
-        load_plan(file)
-    assert [(issue.location.line, issue.path) for issue in error.value.issues] == [
-        (3, "system.services.api.replicas"),
-        (4, "system.services.db.redis.fsnc"),
-        (7, "workload.operations.login.fomr"),
-        (10, "properties.0.always.expect.mni"),
-    ]
-
-
-def test_routing_errors_belong_to_the_workload() -> None:
-    operations = {"a": {"get": "/{x}"}, "b": {"get": "/", "service": "apy"}}
-    assert sorted(plan_issues(workload={"operations": operations, "service": "web"})) == [
-        ("workload.operations.a.get", "unknown-name"),
-        ("workload.operations.b.service", "unknown-name"),
-        ("workload.service", "unknown-name"),
-    ]
-
-
 def test_every_database_can_be_a_service() -> None:
     databases = EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"}
     declared = {
@@ -193,16 +134,6 @@ def test_every_database_can_be_a_service() -> None:
     for name, cls in declared.items():
         assert options_type(import_object(EXTERNAL_SYSTEMS[name])) in cls.__mro__
     assert set(get_args(DatabaseName)) == databases
-
-
-def test_ambiguous_request_must_name_its_service() -> None:
-    two_apis = {**SHOP_SERVICES, "admin": API_SERVICE}
-    assert plan_issues(system={"services": two_apis}) == [
-        ("workload.operations.order.service", "missing-key")
-    ]
-    operations = {"order": {**ORDER_OPERATIONS["order"], "service": "admin"}}
-    plan = shop_plan(system={"services": two_apis}, workload={"operations": operations})
-    assert ResolvedPlan(load_plan(plan)).system.nodes == ("admin1",)
 
 
 @pytest.mark.parametrize(
@@ -228,26 +159,3 @@ def test_maelstrom_system_rejects_service_targets() -> None:
     assert generate_plan([load_plan(plan)], 1).system.name == "maelstrom"
     with pytest.raises(PlanError, match="there is no service 'db'"):
         load_plan({**plan, "nemesis": {"fault": "kill", "targets": "db.one"}})
-
-
-def test_property_query_requires_service_that_supports_it() -> None:
-    query = {"sql": "select 1", "expect": 1}
-    assert load_plan(shop_plan(properties=[{"name": "a", "always": query}])).properties
-    assert plan_issues(properties=[{"name": "a", "always": {**query, "service": "queue"}}]) == [
-        ("properties.0.always.service", "unsupported")
-    ]
-
-
-@pytest.mark.parametrize(
-    ("system", "seconds"),
-    [
-        ({"services": {**SHOP_SERVICES, "mailer": {"command": ["mail"], "timeout": "30s"}}}, 30),
-        ({"services": {**SHOP_SERVICES, "db": {"postgres": {"timeout": "20s"}}}}, 20),
-        ({"services": SHOP_SERVICES, "timeout": "2s"}, 2),
-        ({"command": ["api", "{client}"], "timeout": "30s"}, 30),
-    ],
-)
-def test_operations_get_the_longest_timeout_in_the_plan(system: object, seconds: int) -> None:
-    built = ResolvedPlan(load_plan(shop_plan(system=system))).unbound_system
-    assert isinstance(built, ServicesSystem)
-    assert built.client_settings.timeout == seconds * SECOND

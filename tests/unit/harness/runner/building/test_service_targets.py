@@ -18,7 +18,8 @@ def build_upgrade(targets: Any) -> BuiltPlan:
     return load_built_plan(
         {
             "system": {"services": {"queue": "valkey", "worker": WORKER, "mailer": WORKER}},
-            "workload": {"operations": {"job": {"redis": ["RPUSH", "jobs", "{unique}"]}}},
+            "workload": {"name": "register", "service": "queue"},
+            "driver": "live",
             "nemesis": {
                 "fault": "upgrade",
                 "targets": targets,

@@ -9,7 +9,6 @@ import pytest
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.plan.schema import ComponentSpec, dump_plan
 from weaklink.harness.runner.building.build import load_built_plan, load_plan
 
 pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
@@ -30,7 +29,6 @@ def store(nodes, options: StoreOptions):
     system.given = options
     return system
 """
-PROPERTY = "properties: [{name: it is up, always: {get: /, expect: not_empty}}]\n"
 
 
 @pytest.fixture(autouse=True)
@@ -52,41 +50,15 @@ def plan_issues(text: str) -> list[tuple[str, str, str]]:
     return [(str(issue.location), issue.path, issue.code) for issue in raised.value.issues]
 
 
-def test_error_in_a_custom_operation_is_reported_in_the_workload() -> None:
-    text = """\
-title: A typo in an operation
-system:
-  services:
-    api: {command: [python3, -m, http.server, "{client}"]}
-workload:
-  operations:
-    login: {post: /login, fomr: {user: a}}
-promises:
-  - it answers: {in the end: {get: /, finds: something}}
-"""
-    assert plan_issues(text) == [("x.yaml:7", "workload.operations.login.fomr", "unknown-key")]
+INVALID_SYSTEMS = [
+    "{name: craq, timeot: 1s}",
+    "{command: [kv, '{client}'], timeot: 1s}",
+    "{services: {api: {command: [kv, '{client}']}}, timeot: 1s}",
+    "{name: postgres, timeot: 1s}",
+]
 
 
-def test_property_on_a_bundled_system_is_reported_at_the_property() -> None:
-    text = """\
-system: craq
-workload: cas-register
-promises:
-  - the key exists:
-      always: {get: /a, finds: something}
-"""
-    assert plan_issues(text) == [("x.yaml:4", "promises.0", "unsupported")]
-
-
-@pytest.mark.parametrize(
-    "system",
-    [
-        "{name: craq, timeot: 1s}",
-        "{command: [kv, '{client}'], timeot: 1s}",
-        "{services: {api: {command: [kv, '{client}']}}, timeot: 1s}",
-        "{name: postgres, timeot: 1s}",
-    ],
-)
+@pytest.mark.parametrize("system", INVALID_SYSTEMS)
 def test_errors_in_all_parts_are_reported_together(system: str) -> None:
     text = f"""\
 system: {system}
@@ -95,7 +67,6 @@ nemesis: [{{fault: kill, interval: often}}, {{fault: kil}}]
 rate: fast
 driver_options: {{latncy: 1ms}}
 checkers: [stat]
-properties: [{{name: it is up, alwys: {{}}}}]
 """
     assert plan_issues(text) == [
         ("x.yaml:1", "system.timeot", "unknown-key"),
@@ -106,37 +77,23 @@ properties: [{{name: it is up, alwys: {{}}}}]
         ("x.yaml:4", "rate", "wrong-type"),
         ("x.yaml:5", "driver_options.latncy", "unknown-key"),
         ("x.yaml:6", "checkers.0", "unknown-name"),
-        ("x.yaml:7", "properties.0.alwys", "unknown-key"),
     ]
 
 
 def test_error_in_a_system_file_names_that_file() -> None:
     write_plan("command: [kv, '{client}']\ntimeout: soon\n", "kv.yaml")
-    text = "system: kv.yaml\nworkload: register\n" + PROPERTY
+    text = "system: kv.yaml\nworkload: register\n"
     assert plan_issues(text) == [("kv.yaml:2", "system.timeout", "invalid-value")]
 
 
-@pytest.mark.parametrize(
-    ("system", "extra"),
-    [("{name: redis}", ""), ("{name: redis}", "properties: [{name: p, python: 'a:b'}]")],
-    ids=["alone", "as a service"],
-)
-def test_error_in_an_upgrade_is_reported_inside_to(system: str, extra: str) -> None:
-    text = f"system: {system}\nworkload: register\ndriver: live\n{extra}\n"
+def check_error_in_upgrade(extra: str = "") -> None:
+    text = f"system: {{name: redis}}\nworkload: register\ndriver: live\n{extra}\n"
     text += "nemesis:\n  - fault: upgrade\n    to:\n      binry: x\n"
     assert ("x.yaml:8", "nemesis.0.to.binry", "unknown-key") in plan_issues(text)
 
 
-def test_single_program_with_properties_is_saved_as_written() -> None:
-    system = "{command: [kv, '{client}'], logs: {forbid: [panic]}}"
-    text = (
-        f"system: {system}\nworkload: {{operations: {{a: {{get: /}}}}}}\ndriver: live\nnodes: 2\n"
-    )
-    built = load_built_plan(write_plan(text + PROPERTY))
-    options = {"command": ["kv", "{client}"], "logs": {"forbid": ["panic"]}}
-    assert built.plan.system == ComponentSpec("program", options)
-    assert built.system.nodes == ("n1", "n2")
-    assert load_plan(write_plan(dump_plan(built.plan))) == built.plan
+def test_error_in_an_upgrade_is_reported_inside_to() -> None:
+    check_error_in_upgrade()
 
 
 def test_user_defined_system_receives_its_option_struct() -> None:
@@ -163,9 +120,8 @@ def test_error_does_not_quote_a_secret(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 RAFT = "system: raft\nworkload: register\n"
-APP = (
-    "driver: live\nworkload: {operations: {order: {get: /}}}\nsystem:\n  command: [x, '{client}']\n"
-)
+PROGRAM = "driver: live\nworkload: register\nsystem:\n  command: [x, '{client}']\n"
+CLIENT = "\n  client: {http: {read: {get: '/{key}'}, write: {put: '/{key}/{value}'}}}"
 
 
 def format_issues(text: str) -> list[str]:
@@ -178,18 +134,14 @@ def format_issues(text: str) -> list[str]:
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        (APP + "  join: {get: /, node: n9}", "5 system.join.node"),
-        (APP + "  post_start: {get: /, node: n9}", "5 system.post_start.node"),
+        (PROGRAM + "  join: {get: /, node: n9}" + CLIENT, "5 system.join.node"),
+        (PROGRAM + "  post_start: {get: /, node: n9}" + CLIENT, "5 system.post_start.node"),
         (
-            APP + "  client: {http: {read: [{get: /, node: n9}]}}",
+            PROGRAM
+            + "  client: {http: {read: [{get: '/{key}', node: n9}], write: {put: '/{key}'}}}",
             "5 system.client.http.read.0.node",
         ),
-        (APP + "  logs: {services: {db: {forbid: x}}}", "5 system.logs.services.db"),
-        (APP.replace("get: /", "get: /, node: n9"), "2 workload.operations.order.node"),
-        (
-            APP + "properties: [{name: p, always: {get: /, node: n9, expect: 1}}]",
-            "5 properties.0.always.node",
-        ),
+        (PROGRAM + "  logs: {services: {db: {forbid: x}}}" + CLIENT, "5 system.logs.services.db"),
     ],
 )
 def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
@@ -200,7 +152,7 @@ def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
     ("text", "expected"),
     [
         (
-            APP + "  client: {http: {read: {get: '/{kye}'}}}\n  bootstrap_node: n9",
+            PROGRAM + "  client: {http: {read: {get: '/{kye}'}}}\n  bootstrap_node: n9",
             ["5 system.client.http.read.get unknown-name", "6 system.bootstrap_node unknown-name"],
         ),
         (
@@ -290,40 +242,8 @@ def test_service_cannot_have_a_deprecated_target_name(name: str) -> None:
     ],
 )
 def test_unusable_string_is_rejected(text: str) -> None:
-    assert [(location, code) for location, _, code in plan_issues(APP + text)] == [
-        ("x.yaml:5", "invalid-value")
-    ]
-
-
-@pytest.mark.parametrize(
-    ("query", "expected"),
-    [
-        ("expect: {min: 9, max: 1}", "expect.min conflict"),
-        ("expect: empty, occurs: at_most_once", "occurs conflict"),
-        ("expect: empty, every: 0s", "every out-of-range"),
-        ("expect: not_emtpy", "expect invalid-value"),
-        ("expect: Empty", "expect invalid-value"),
-    ],
-)
-def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
-    text = APP + f"properties: [{{name: p, always: {{get: /, {query}}}}}]"
-    assert format_issues(text) == [f"5 properties.0.always.{expected}"]
-
-
-def test_old_property_that_would_now_be_rejected_keeps_its_meaning() -> None:
-    text = APP + "promises: [{p: {always: {get: /, finds: not_emtpy, times: once}}}]"
-    (entry,) = load_plan(write_plan(text)).properties
-    assert entry["always"] == {"get": "/", "expect": {"equals": "not_emtpy"}}
-
-
-def test_old_override_of_nodes_applies_to_a_single_program() -> None:
-    assert load_built_plan(write_plan(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
-
-
-def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
-    text = APP + "properties: [{name: p, always: {get: /, expect: {equal: 1}}}]"
-    with pytest.raises(PlanError, match="'equals'"):
-        load_plan(write_plan(text))
+    issues = plan_issues(f"{PROGRAM.rstrip()}{CLIENT}\n{text}")
+    assert [(location, code) for location, _, code in issues] == [("x.yaml:6", "invalid-value")]
 
 
 def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -331,38 +251,6 @@ def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.Mo
     with pytest.raises(PlanError) as raised:
         load_plan(write_plan(RAFT + "nemesis: {fault: kill, wipe: '${W}'}"))
     assert raised.value.issues[0].message.count("${W}") == 1
-
-
-SQL_PLAN = "driver: live\nsystem: postgres\nworkload: {operations: {order: {sql: 'select 1'}}}\n"
-
-
-@pytest.mark.parametrize(
-    ("expect", "path", "code"),
-    [("{}", "expect", "missing-key"), ("{min: 5, max: 1}", "expect.min", "conflict")],
-)
-def test_unbounded_or_reversed_expectation_is_rejected(expect: str, path: str, code: str) -> None:
-    text = f"{SQL_PLAN}properties: [{{name: a, always: {{sql: a, expect: {expect}}}}}]"
-    assert plan_issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
-
-
-def test_empty_finds_is_translated_to_equals() -> None:
-    plan = load_plan(
-        write_plan(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]")
-    )
-    assert plan.properties[0]["always"]["expect"] == {"equals": {}}
-
-
-def test_reversed_range_in_an_operation_is_rejected() -> None:
-    load_plan(write_plan(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
-    for template in ("{5..1}", "{id=-1..-5}"):
-        found = plan_issues(SQL_PLAN.replace("1", template))
-        assert found == [("x.yaml:3", "workload.operations.order", "out-of-range")]
-
-
-@pytest.mark.parametrize("rest", ["", PROPERTY, "nemesis: kill"])
-def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> None:
-    text = SQL_PLAN.replace("postgres", "postgress") + rest
-    assert plan_issues(text) == [("x.yaml:2", "system", "unknown-name")]
 
 
 @pytest.mark.parametrize(
@@ -376,20 +264,6 @@ def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> Non
     ],
 )
 def test_invalid_oneshot_service_is_one_error(service: str, key: str) -> None:
-    text = SQL_PLAN.replace("postgres", f"{{services: {{db: postgres, job: {{{service}}}}}}}")
+    text = f"system: {{services: {{db: postgres, job: {{{service}}}}}}}\n"
+    text += "driver: live\nworkload: register"
     assert [path for _, path, _ in plan_issues(text)] == [f"system.services.job.{key}"]
-
-
-@pytest.mark.parametrize(
-    "entry",
-    [
-        "it holds:",
-        "it holds: [always]",
-        "it holds:\n  always: {sql: a, finds: 1}",
-        "it holds: {python: 'a:b'}\n  so does this: {python: 'a:c'}",
-        "always: {sql: a, finds: 1}",
-    ],
-)
-def test_malformed_old_style_property_is_one_error(entry: str) -> None:
-    found = plan_issues(f"{SQL_PLAN}promises:\n- {entry}")
-    assert found == [("x.yaml:5", "promises.0", "invalid-value")]

@@ -192,7 +192,8 @@ system:
     migrate: {command: [sh], oneshot: true, logs: {forbid: [job]}}
     cache: {redis: {}, logs: {builtin_patterns: false, forbid: [cache]}}
     db: redis
-workload: {operations: {get: {get: /, service: api}}}
+workload: {name: register, service: db}
+driver: live
 """
 
 

@@ -7,7 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.verdicts.ticket_plans import CHECKS, DEFECTS, FAULTS, Scenario, run_scenario
+from apps.tests.integration.verdicts.ticket_plans import (
+    CHECKS,
+    DEFECTS,
+    FAULTS,
+    Scenario,
+    run_scenario,
+)
 from tests.support.suites_plugin import list_seed_params
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.history.history import History

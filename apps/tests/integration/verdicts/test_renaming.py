@@ -12,7 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.verdicts.ticket_plans import CHECKS, STYLES, Names, Scenario, run_scenario
+from apps.tests.integration.verdicts.ticket_plans import (
+    CHECKS,
+    STYLES,
+    Names,
+    Scenario,
+    run_scenario,
+)
 from tests.support.suites_plugin import list_seed_params
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 

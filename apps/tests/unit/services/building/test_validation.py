@@ -1,0 +1,182 @@
+"""Errors in custom operations and properties are reported where the user wrote them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.unit.harness.runner.building.test_validation import (
+    INVALID_SYSTEMS,
+    check_error_in_upgrade,
+    format_issues,
+    plan_issues,
+    write_plan,
+)
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.plan.schema import ComponentSpec, dump_plan
+from weaklink.harness.runner.building.build import load_built_plan, load_plan
+
+pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
+PROPERTY = "properties: [{name: it is up, always: {get: /, expect: not_empty}}]\n"
+
+
+@pytest.fixture(autouse=True)
+def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def test_error_in_a_custom_operation_is_reported_in_the_workload() -> None:
+    text = """\
+title: A typo in an operation
+system:
+  services:
+    api: {command: [python3, -m, http.server, "{client}"]}
+workload:
+  operations:
+    login: {post: /login, fomr: {user: a}}
+promises:
+  - it answers: {in the end: {get: /, finds: something}}
+"""
+    assert plan_issues(text) == [("x.yaml:7", "workload.operations.login.fomr", "unknown-key")]
+
+
+def test_property_on_a_bundled_system_is_reported_at_the_property() -> None:
+    text = """\
+system: craq
+workload: cas-register
+promises:
+  - the key exists:
+      always: {get: /a, finds: something}
+"""
+    assert plan_issues(text) == [("x.yaml:4", "promises.0", "unsupported")]
+
+
+def test_single_program_with_properties_is_saved_as_written() -> None:
+    system = "{command: [kv, '{client}'], logs: {forbid: [panic]}}"
+    text = (
+        f"system: {system}\nworkload: {{operations: {{a: {{get: /}}}}}}\ndriver: live\nnodes: 2\n"
+    )
+    built = load_built_plan(write_plan(text + PROPERTY))
+    options = {"command": ["kv", "{client}"], "logs": {"forbid": ["panic"]}}
+    assert built.plan.system == ComponentSpec("program", options)
+    assert built.system.nodes == ("n1", "n2")
+    assert load_plan(write_plan(dump_plan(built.plan))) == built.plan
+
+
+APP = (
+    "driver: live\nworkload: {operations: {order: {get: /}}}\nsystem:\n  command: [x, '{client}']\n"
+)
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("expect: {min: 9, max: 1}", "expect.min conflict"),
+        ("expect: empty, occurs: at_most_once", "occurs conflict"),
+        ("expect: empty, every: 0s", "every out-of-range"),
+        ("expect: not_emtpy", "expect invalid-value"),
+        ("expect: Empty", "expect invalid-value"),
+    ],
+)
+def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
+    text = APP + f"properties: [{{name: p, always: {{get: /, {query}}}}}]"
+    assert format_issues(text) == [f"5 properties.0.always.{expected}"]
+
+
+def test_old_property_that_would_now_be_rejected_keeps_its_meaning() -> None:
+    text = APP + "promises: [{p: {always: {get: /, finds: not_emtpy, times: once}}}]"
+    (entry,) = load_plan(write_plan(text)).properties
+    assert entry["always"] == {"get": "/", "expect": {"equals": "not_emtpy"}}
+
+
+def test_old_override_of_nodes_applies_to_a_single_program() -> None:
+    assert load_built_plan(write_plan(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
+
+
+def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
+    text = APP + "properties: [{name: p, always: {get: /, expect: {equal: 1}}}]"
+    with pytest.raises(PlanError, match="'equals'"):
+        load_plan(write_plan(text))
+
+
+SQL_PLAN = "driver: live\nsystem: postgres\nworkload: {operations: {order: {sql: 'select 1'}}}\n"
+
+
+@pytest.mark.parametrize(
+    ("expect", "path", "code"),
+    [("{}", "expect", "missing-key"), ("{min: 5, max: 1}", "expect.min", "conflict")],
+)
+def test_unbounded_or_reversed_expectation_is_rejected(expect: str, path: str, code: str) -> None:
+    text = f"{SQL_PLAN}properties: [{{name: a, always: {{sql: a, expect: {expect}}}}}]"
+    assert plan_issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
+
+
+def test_empty_finds_is_translated_to_equals() -> None:
+    plan = load_plan(
+        write_plan(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]")
+    )
+    assert plan.properties[0]["always"]["expect"] == {"equals": {}}
+
+
+def test_reversed_range_in_an_operation_is_rejected() -> None:
+    load_plan(write_plan(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
+    for template in ("{5..1}", "{id=-1..-5}"):
+        found = plan_issues(SQL_PLAN.replace("1", template))
+        assert found == [("x.yaml:3", "workload.operations.order", "out-of-range")]
+
+
+@pytest.mark.parametrize("rest", ["", PROPERTY, "nemesis: kill"])
+def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> None:
+    text = SQL_PLAN.replace("postgres", "postgress") + rest
+    assert plan_issues(text) == [("x.yaml:2", "system", "unknown-name")]
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        "it holds:",
+        "it holds: [always]",
+        "it holds:\n  always: {sql: a, finds: 1}",
+        "it holds: {python: 'a:b'}\n  so does this: {python: 'a:c'}",
+        "always: {sql: a, finds: 1}",
+    ],
+)
+def test_malformed_old_style_property_is_one_error(entry: str) -> None:
+    found = plan_issues(f"{SQL_PLAN}promises:\n- {entry}")
+    assert found == [("x.yaml:5", "promises.0", "invalid-value")]
+
+
+@pytest.mark.parametrize("system", INVALID_SYSTEMS)
+def test_errors_in_the_system_and_a_property_are_reported_together(system: str) -> None:
+    text = f"system: {system}\nworkload: {{name: register, kees: 1}}\nrate: fast\n"
+    assert plan_issues(text + "properties: [{name: it is up, alwys: {}}]") == [
+        ("x.yaml:1", "system.timeot", "unknown-key"),
+        ("x.yaml:2", "workload.kees", "unknown-key"),
+        ("x.yaml:3", "rate", "wrong-type"),
+        ("x.yaml:4", "properties.0.alwys", "unknown-key"),
+    ]
+
+
+def test_error_in_the_system_file_of_an_application_names_that_file() -> None:
+    write_plan("command: [kv, '{client}']\ntimeout: soon\n", "kv.yaml")
+    text = "system: kv.yaml\nworkload: register\n" + PROPERTY
+    assert plan_issues(text) == [("kv.yaml:2", "system.timeout", "invalid-value")]
+
+
+def test_error_in_an_upgrade_of_an_application_is_reported_inside_to() -> None:
+    check_error_in_upgrade("properties: [{name: p, python: 'a:b'}]")
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (APP.replace("get: /", "get: /, node: n9"), "2 workload.operations.order.node"),
+        (
+            APP + "properties: [{name: p, always: {get: /, node: n9, expect: 1}}]",
+            "5 properties.0.always.node",
+        ),
+    ],
+)
+def test_unknown_node_is_rejected(text: str, expected: str) -> None:
+    assert format_issues(text) == [f"{expected} unknown-name"]
