@@ -15,7 +15,7 @@ EXTENDED_COMMANDS = {
     "replay": "weaklink.apps.cli.definitions:replay",
 }
 HELP_SECTIONS = {"applications": "weaklink.apps.cli.definitions:HELP_SECTION"}
-HOST_FEATURES = {"simulation": "weaklink.apps.requirements:NATIVE_SIMULATION"}
+HOST_FEATURES = {"simulation": "weaklink.apps.simulation.host_features:NATIVE_SIMULATION"}
 PUBLIC_NAMES = {  # public_names.pyi repeats them for type checkers.
     "Indeterminate": "weaklink.apps.services.workload.users.api:Indeterminate",
     "Rejected": "weaklink.apps.services.workload.users.api:Rejected",

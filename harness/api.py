@@ -12,6 +12,7 @@ from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import BaseCluster
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan, load_system
+from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.executors.subprocess_run import (
     run_in_subprocess,
@@ -80,7 +81,9 @@ def start(
     from weaklink.harness.cluster.public import Cluster
 
     source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
-    return Cluster(*load_system(source, overrides), disk_faults=disk_faults)
+    loaded_plan, system = load_system(source, overrides)
+    require_plan_libraries(loaded_plan, system)
+    return Cluster(loaded_plan, system, disk_faults=disk_faults)
 
 
 def load_and_run_plan(

@@ -259,8 +259,9 @@ def find_undeclared_imports(paths: Iterable[Path], extras: Iterable[str]) -> dic
     return undeclared
 
 
-def test_modules_of_all_dependencies_are_reserved() -> None:
-    pending = find_requirements(["zookeeper", "redis", "nats", "rabbitmq", "compose", "cluster"])
+def find_all_distributions(extras: Iterable[str]) -> set[str]:
+    """Return the direct and indirect requirements of Weaklink with these extras."""
+    pending = find_requirements(extras)
     names = set()
     while pending:
         requirement = pending.pop()
@@ -269,6 +270,16 @@ def test_modules_of_all_dependencies_are_reserved() -> None:
         if applies and name not in names:
             names.add(name)
             pending += map(Requirement, requires(name) or ())
+    return names
+
+
+def test_default_installation_has_at_most_40_packages() -> None:
+    assert len({"weaklink", *find_all_distributions([])}) <= 40
+
+
+def test_modules_of_all_dependencies_are_reserved() -> None:
+    clients = ["zookeeper", "redis", "nats", "rabbitmq", "mariadb", "mongodb"]
+    names = find_all_distributions([*clients, "compose", "ssh", "cluster"])
     modules = {
         module
         for module, distributions in installed_distributions().items()

@@ -93,7 +93,7 @@ jobs:
       - uses: actions/setup-python@v5
         with: {python-version: "3.11"}
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq nftables iptables
-      - run: pip install "${GITHUB_WORKSPACE}[compose]" asyncpg redis
+      - run: pip install "${GITHUB_WORKSPACE}[compose,redis]"
       - run: docker compose pull --ignore-buildable
       - name: The correct version passes
         run: weaklink run plan.yaml

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from weaklink.apps.cli.prompts import answer_or_prompt
 from weaklink.apps.compose.compose_plan import TRIAL_NOTICE, draft_compose_plan
+from weaklink.apps.requirements import require_compose_extra
 from weaklink.apps.scaffold.starter_plan import StarterPlan, draft_command_plan
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
@@ -30,6 +31,7 @@ def init_compose_plan(
     """Write a plan for a Compose project, list its blanks, and return the exit code."""
     _check_output(output)
     shown_path = shlex.quote(str(output))
+    require_compose_extra()
     echo(TRIAL_NOTICE, err=True)
     _write_plan(draft_compose_plan(files, profiles, shown_path, answer_or_prompt(entry)), output)
     echo(f"Next: {executable_name()} run {shown_path}")

@@ -7,8 +7,6 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-import psutil
-
 from weaklink.harness.base.cpu_count import available_cpus
 
 MAX_RUNS_PER_CPU = 8
@@ -27,6 +25,8 @@ class RunAdmission:
     """
 
     def __init__(self) -> None:
+        import psutil  # It belongs to an extra, which a sweep checks after importing this module.
+
         self._cpus = available_cpus()
         self.max_runs = min(_MAX_RUNS, MAX_RUNS_PER_CPU * self._cpus)
         self._busy_s = 60.0  # After this time, a run is assumed to be waiting.
@@ -39,6 +39,8 @@ class RunAdmission:
 
     def admits(self, start_times: Collection[float]) -> bool:
         """Return whether to start a run, given the `time.monotonic()` of those in progress."""
+        import psutil
+
         if not start_times:
             return True
         now = time.monotonic()
@@ -54,6 +56,8 @@ class RunAdmission:
 
 def _measure_free_memory() -> float:
     """Return the free fraction of the machine's memory, or of the container's if that is less."""
+    import psutil
+
     memory = psutil.virtual_memory()
     fraction: float = memory.available / memory.total
     with suppress(OSError, ValueError, KeyError):  # The limit is "max" if there is none.

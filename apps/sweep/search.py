@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.requirements import require_apps_extra
 from weaklink.apps.sweep import gaps, sweep_cases
 from weaklink.apps.sweep.admission import RunAdmission
 from weaklink.apps.sweep.baseline import SweepBaseline
@@ -67,7 +68,9 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
 
     Raises:
         UserError: If the plan or an option is invalid, or the system does not consist of programs.
+        InfrastructureError: If the extra `apps` is not installed.
     """
+    require_apps_extra("a sweep")
     if sweep.depth not in (1, 2):
         raise UserError(f"depth: expected 1 or 2, got {sweep.depth!r}")
 

@@ -4,6 +4,7 @@ on:
   schedule: [{cron: "17 3 * * *"}]
   workflow_dispatch:  # allows manual runs
 env:
+  # If your plans need extras, put them first: weaklink[apps,postgres] @ git+https://...
   WEAKLINK: git+https://github.com/OWNER/weaklink  # the repository to install Weaklink from
   WEAKLINK_ARGS: fuzz plans/store.yaml --max-time 30m  # the command for each shard, with your plans
 permissions:

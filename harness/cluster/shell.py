@@ -36,6 +36,10 @@ from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target
 from weaklink.harness.runner.building import components
+from weaklink.harness.runner.building.libraries import (
+    require_client_libraries,
+    require_ssh_libraries,
+)
 from weaklink.harness.runner.plans import plan_loader, shell_commands
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.shell import fault_commands, parser, session_log
@@ -99,6 +103,9 @@ def run_shell(
     system = command_set.prepare(components.build_system(spec))
     if listen and not isinstance(system, SupportsClientProtocol):
         raise UserError("--listen is available only for the bundled system `zookeeper`")
+    require_client_libraries(system)
+    if not isinstance(target.hosts, str):
+        require_ssh_libraries()
 
     terminal = open_terminal(parser.command_names(command_set))
     no_partition_reason = (

@@ -95,6 +95,8 @@ def attribute_error(error: ErrorInfo) -> FailureAttribution:
     """Guess whether the system, plan, harness or machine caused an error that aborted a run."""
     if _is_resource_exhaustion(error.code, error.fields):
         return FailureAttribution(MACHINE, "The machine ran out of a resource that the run needs.")
+    if error.code == ErrorCode.DEPENDENCY_MISSING and "library" in error.fields:
+        return FailureAttribution(MACHINE, "The machine lacks a library that the run needs.")
     if error.code == ErrorCode.USER_CODE_ERROR:
         return FailureAttribution(
             SYSTEM, "Your code raised an exception. The traceback is in weaklink.log."

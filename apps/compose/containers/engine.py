@@ -21,9 +21,9 @@ from weaklink.apps.compose.containers.engine_address import (
     EngineAddress,
     make_unavailable_error,
 )
+from weaklink.apps.requirements import require_compose_extra
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import pip_install_command
 
 T = TypeVar("T")
 
@@ -48,14 +48,9 @@ def make_labels(directory: Path) -> dict[str, str]:
 
 def connect(address: EngineAddress) -> Any:
     """Return a low-level client of the Docker SDK, or raise InfrastructureError."""
-    try:
-        import docker
-    except ModuleNotFoundError:
-        raise InfrastructureError(
-            f"containers need the Python library docker: {pip_install_command('docker')}",
-            code=ErrorCode.DEPENDENCY_MISSING,
-            program="docker",
-        ) from None
+    require_compose_extra()
+    import docker
+
     tls = None
     if address.tls_directory:
         authority, certificate, key = map(address.find_tls_file, ("ca", "cert", "key"))

@@ -2,7 +2,7 @@
 
 `ExternalCluster` applies faults and attributes failures. It delegates to:
 
-- prerequisites.py: checks that libraries and programs are installed;
+- prerequisites.py: checks that programs are installed;
 - `ExternalNetwork`: addresses, port reservations and routing;
 - `ExternalLauncher`: builds and starts each process;
 - `StartupSequence`: the first start, in dependency order;
@@ -81,7 +81,6 @@ from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network_selection import select_network_class
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
-    check_client_libraries,
     check_fault_programs,
     check_programs,
     check_upgrades,
@@ -155,7 +154,7 @@ class ExternalCluster(LiveCluster):
         config = self._config
         system = self.system
         services = {name: system.service_of(name) for name in self._nodes}
-        check_client_libraries(dict.fromkeys((system, *services.values())))
+
         await self._open_hosts()
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions

@@ -1,10 +1,9 @@
-"""Check that the libraries and programs of an external system and its faults are installed."""
+"""Check that the programs of an external system and its faults are installed."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping
-from importlib.util import find_spec
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -19,19 +18,6 @@ from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts import capability_probe
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, RemoteHost
 from weaklink.harness.history.node_state import NodeId
-
-
-def check_client_libraries(services: Iterable[ExternalSystem]) -> None:
-    """Raise InfrastructureError if the Python client library of a service is not installed."""
-    for service in services:
-        library = service.client_settings.library
-        if library is not None and find_spec(library.module) is None:
-            message = f"system {service.name!r} needs the Python library {library.module}"
-            raise InfrastructureError(
-                f"{message}: {pip_install_command(library.package)}",
-                code=ErrorCode.DEPENDENCY_MISSING,
-                program=library.module,
-            )
 
 
 async def check_upgrades(hosts: HostGroup, config: DriverConfig) -> None:

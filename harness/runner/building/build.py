@@ -38,6 +38,7 @@ from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.building.ambiguities import warn_about_ambiguities
 from weaklink.harness.runner.building.components import build_driver, build_upgraded_system
+from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.seeded_bugs import without_bug
@@ -217,6 +218,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
     plan = built.plan
     system = built.system
     workload = built.workload
+    require_plan_libraries(plan, system)
     faults = compose_packages(built.faults)
     online = build_online_checker(built)
     return RunnableTest(

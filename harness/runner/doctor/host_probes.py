@@ -13,8 +13,8 @@ from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.drivers.live.hosts.ssh import SshHosts
 from weaklink.harness.plan.ssh_target import SshOptions
+from weaklink.harness.runner.building.libraries import require_ssh_libraries
 from weaklink.harness.runner.doctor import host_capabilities
 from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, ProbeResults
 
@@ -68,6 +68,9 @@ async def _probe_over_ssh(
     address: str, ssh_options: SshOptions, scratch_dir: Path
 ) -> Mapping[str, list[str]]:
     """Start a temporary Weaklink agent on a remote host, and run `probe_host` there."""
+    require_ssh_libraries()
+    from weaklink.harness.drivers.live.hosts.ssh import SshHosts
+
     failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     reaper = RunReaper()
     try:

@@ -22,7 +22,7 @@ from weaklink.harness.base.errors import (
     describe_exception,
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR
-from weaklink.harness.base.install_hints import pip_install_command
+from weaklink.harness.base.install_hints import require_libraries
 from weaklink.harness.base.log import write_traceback
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Verdict
@@ -111,12 +111,9 @@ class ExecutorConfig(Struct, frozen=True):
         """Work like `imap_unordered`, but also yield None every few seconds without a result."""
         if not self.dask_scheduler:
             return poll_unordered(fn, items, jobs, timeout_s)
-        try:
-            from weaklink.harness.runner.executors import dask_executor
-        except ModuleNotFoundError as error:
-            raise UserError(
-                f"--dask-scheduler: {error}: {pip_install_command('distributed')}"
-            ) from error
+        require_libraries("--dask-scheduler", {"distributed": "distributed"}, extra="cluster")
+        from weaklink.harness.runner.executors import dask_executor
+
         return dask_executor.poll_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
 
 

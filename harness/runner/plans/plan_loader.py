@@ -19,6 +19,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.building.build import load_built_plan, load_plan, validate_for_sweep
+from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.store.file_ownership import is_results_directory
 
@@ -125,8 +126,15 @@ def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPla
     """Load plans by name, file or directory, and construct their systems, workloads and faults.
 
     This imports any user code that the plans name.
+
+    Raises:
+        UserError: If a plan is missing or invalid.
+        InfrastructureError: If a plan needs a library that is not installed.
     """
-    return _load_each(names, overrides, load_built_plan)
+    plans = _load_each(names, overrides, load_built_plan)
+    for built in plans:
+        require_plan_libraries(built.plan, built.system)
+    return plans
 
 
 def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:

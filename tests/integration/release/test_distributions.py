@@ -117,7 +117,7 @@ def wheel(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 def test_installation_runs_demo_and_simulates_postgres(
     distribution: str, request: pytest.FixtureRequest, clean: CleanEnvironment
 ) -> None:
-    clean.install(f"{request.getfixturevalue(distribution)}[postgres]", WEAKLINK_NATIVE="must")
+    clean.install(f"{request.getfixturevalue(distribution)}[apps,postgres]", WEAKLINK_NATIVE="must")
     assert clean.find_native_features() == set(NATIVE_FEATURES)
     clean.weaklink(*DEMO)
     (clean.directory / "orders.yaml").write_text(POSTGRES_PLAN)

@@ -1,0 +1,33 @@
+"""Check that the optional libraries of a plan are installed, before anything is started.
+
+A command checks all its plans first. Each run checks again, because a worker may be on another
+machine. Listing or validating a plan needs none of these libraries.
+"""
+
+from __future__ import annotations
+
+from weaklink.harness.base.install_hints import require_libraries
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.plan.schema import Plan
+
+
+def require_plan_libraries(plan: Plan, system: System) -> None:
+    """Raise InfrastructureError if a run of the plan needs a library that is not installed."""
+    if not isinstance(plan.hosts, str) and not plan.driver.deterministic:
+        require_ssh_libraries()
+    require_client_libraries(system)
+
+
+def require_client_libraries(system: System) -> None:
+    """Raise InfrastructureError if the client library of a service is not installed."""
+    if not isinstance(system, ExternalSystem):
+        return
+    for service in (system, *map(system.service_of, all_node_ids(system))):
+        if library := service.client_settings.library:
+            require_libraries(f"system {service.name!r}", {library.module: library.package})
+
+
+def require_ssh_libraries() -> None:
+    """Raise InfrastructureError if the extra `ssh` is not installed."""
+    require_libraries("an SSH host", {"paramiko": "paramiko"}, extra="ssh")
