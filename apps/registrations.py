@@ -42,6 +42,11 @@ KERNEL_MODULES = ("weaklink.apps.intercept.protocols.postgres_kernels",)
 
 # Plans and their components
 
+PLAN_SECTIONS = {
+    "application": "weaklink.apps.plan_sections:ApplicationSection",
+    "compose": "weaklink.apps.plan_sections:ComposeSection",
+    "sweep": "weaklink.apps.plan_sections:SweepSection",
+}
 WORKLOADS = {
     "operations": "weaklink.apps.services.workload.generator:build_custom_workload",
     "command": "weaklink.apps.services.workload.command:build_command_workload",

@@ -10,6 +10,7 @@ from typing import Any
 
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import BaseCluster
+from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan, load_system
 from weaklink.harness.runner.building.libraries import require_plan_libraries
@@ -81,7 +82,7 @@ def start(
     from weaklink.harness.cluster.public import Cluster
 
     source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
-    loaded_plan, system = load_system(source, overrides)
+    loaded_plan, system = load_system(PlanDraft(source, overrides))
     require_plan_libraries(loaded_plan, system)
     return Cluster(loaded_plan, system, disk_faults=disk_faults)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.apps.compose.compose_plan import TRIAL_NOTICE, is_compose_file
+from weaklink.apps.plan_sections import get_session
 from weaklink.apps.sweep.events import CaseFinished, FindingsConfirmed, StepsRecorded, SweepProgress
 from weaklink.apps.sweep.options import SweepOptions
 from weaklink.apps.sweep.report.finding_text import format_bug, group_by_request
@@ -110,7 +111,7 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
 
 def _is_baseline_run(plan: Plan) -> bool:
     """Return whether a run has no fault, and examines no single request."""
-    return not plan.nemesis and not (plan.session and plan.session.request)
+    return not plan.nemesis and not ((session := get_session(plan)) and session.request)
 
 
 def _announce_findings(event: FindingsConfirmed) -> None:

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from weaklink.apps.compose.container_spec import EntryChoice
+from weaklink.apps.plan_sections import COMMAND
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.base.options import OptionError, OptionErrors
-from weaklink.harness.plan.parser import ParsedPlan, parse_plan
-from weaklink.harness.plan.schema import COMMAND, MAX_NAME_LENGTH, RESERVED_NAMES, ComponentSpec
+from weaklink.harness.plan.parser import PlanDraft
+from weaklink.harness.plan.schema import MAX_NAME_LENGTH, RESERVED_NAMES, ComponentSpec
 from weaklink.harness.plan.yaml_source import FieldOverride, list_top_level_keys
 from weaklink.harness.runner.building.build import load_system
 from weaklink.harness.runner.building.components import create_system, system_spec
@@ -35,7 +36,7 @@ def is_compose_file(path: Path) -> bool:
 
 def derive_compose_plan(
     path: Path, overrides: Sequence[str | FieldOverride], command: Sequence[str], entry: EntryChoice
-) -> ParsedPlan:
+) -> PlanDraft:
     """Derive the plan that runs `command` against a Compose file.
 
     Raises:
@@ -62,7 +63,7 @@ def derive_compose_plan(
         warnings.warn(" ".join([f"{path}:", *notes, remedy]), PlanWarning, stacklevel=2)
     name = _choose_name(path.resolve().parent.name)
     lines = [f'name: "{name}"', *draft.format_system(), f'workload: {{service: "{draft.entry}"}}']
-    return parse_plan(path, overrides, command=command, derived_text="\n".join(lines))
+    return PlanDraft(path, text="\n".join(lines))
 
 
 def draft_compose_plan(
@@ -110,7 +111,7 @@ def _observe_and_draft(
 
     draft = ContainerDraft(read_compose_project(files, profiles))
     text = "\n".join(["name: trial", *draft.format_system()])
-    plan, _ = load_system(Path(files[0]), overrides, derived_text=text)
+    plan, _ = load_system(PlanDraft(Path(files[0]), overrides, text=text))
     if command:  # It may enable services, or be one.
         plan = replace(plan, workload=ComponentSpec(COMMAND, {COMMAND: list(command)}))
     try:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 from queue import SimpleQueue
 
 from weaklink import nemesis
+from weaklink.apps.plan_sections import get_session, has_python_code
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.run_notes import NoteCode
@@ -76,9 +77,9 @@ def _list_controller_modules(plan: Plan) -> list[str]:
     if plan.workload.name in workload_paths:
         factories.append(workload_paths[plan.workload.name])
     modules = list(dict.fromkeys(factory.partition(":")[0] for factory in factories))
-    if plan.has_user_class or plan.python_properties:
+    if has_python_code(plan):
         modules += PYTHON_WORKLOAD_MODULES
-    if plan.sweep_session:
+    if get_session(plan):
         modules.append("weaklink.apps.sweep.scenario.session")
     return modules
 

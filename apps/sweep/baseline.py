@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.apps.checkpoints.store import CheckpointStore
+from weaklink.apps.plan_sections import COMPOSE, get_session, has_command, has_scenario
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.sweep import databases, request_cases, sweep_cases
 from weaklink.apps.sweep.model import ScenarioModel
@@ -26,7 +27,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.plan.schema import COMPOSE, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
@@ -61,7 +62,7 @@ class SweepBaseline:
         directory: Path,
         is_stopped: Callable[[], bool],
     ) -> None:
-        if not plan.has_command:  # An unused stub must not make the runs under load unknown.
+        if not has_command(plan):  # An unused stub must not make the runs under load unknown.
             plan = replace(plan, accept_gaps=(*plan.accept_gaps, GapCode.STUB_NOT_CALLED))
         system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
@@ -77,7 +78,7 @@ class SweepBaseline:
             recording, campaign.overrides.results_dir, directory, periods.effect_timeout
         )
         self.targets = sweep_cases.find_sweep_targets(
-            system, is_simulated=is_simulated, has_custom_operations=plan.has_scenario
+            system, is_simulated=is_simulated, has_custom_operations=has_scenario(plan)
         )
 
         self.recorded: RunResult | None = None
@@ -111,14 +112,14 @@ class SweepBaseline:
         plan = self.runs.plan
         yield SearchNotice("recording what the system does without faults")
         runs = []
-        if not plan.has_command:
+        if not has_command(plan):
             runs.append(self.runs.plan_load_recording())
-        if plan.has_scenario:
+        if has_scenario(plan):
             runs.append(self._plan_scenario_recording())
         yield runs
 
         is_unknown = self.recorded is not None and self.recorded.exit_code == EXIT_UNKNOWN
-        can_record_longer = not plan.has_command and plan != self._long_recording
+        can_record_longer = not has_command(plan) and plan != self._long_recording
         if is_unknown and can_record_longer and not self._is_stopped():
             self.runs.plan = self._long_recording
             limit = format_duration(self.runs.plan.time_limit)
@@ -134,7 +135,7 @@ class SweepBaseline:
             store = self.cleanup.enter_context(closing(CheckpointStore()))
             self.runs.checkpoint_store = str(store.path)
             # Checks and workloads need their own clients.
-            can_replay = options.is_interactive or (plan.has_command and not self._has_properties)
+            can_replay = options.is_interactive or (has_command(plan) and not self._has_properties)
             start = StartMode.REPLAY if can_replay else StartMode.RESTORE
         spec = SessionSpec(
             start=start,
@@ -148,7 +149,7 @@ class SweepBaseline:
         assert self.recorded is not None
         plan = self.runs.plan
         steps = [*self.recorded.steps, *self.model.recorded_steps]
-        if plan.has_scenario and self.recorded.exit_code == EXIT_OK and not self._is_stopped():
+        if has_scenario(plan) and self.recorded.exit_code == EXIT_OK and not self._is_stopped():
             if unknown := databases.find_unknown_databases(plan, steps):
                 yield SearchNotice(f"looking for the port and the login of {', '.join(unknown)}")
                 self.runs.plan = databases.add_databases(plan, unknown)
@@ -166,7 +167,7 @@ class SweepBaseline:
         Raises:
             UserError: If the user's command failed, or sent no request.
         """
-        if plan.sweep_session:
+        if get_session(plan):
             return self._assess_scenario(plan, result)
         return self._assess_load(plan, result)
 
@@ -174,7 +175,7 @@ class SweepBaseline:
         is_unchecked = any(
             check.has_code(FindingCode.NOTHING_CHECKED) for check in result.results.values()
         )
-        self._has_load_checks = not (is_unchecked and plan.has_scenario)
+        self._has_load_checks = not (is_unchecked and has_scenario(plan))
         self._has_data_checks = _examines_data(plan, result)
         if not self._has_load_checks and result.exit_code == EXIT_UNKNOWN:
             self.recorded = replace(result, exit_code=EXIT_OK, results={}, summary="", signature="")
@@ -194,7 +195,7 @@ class SweepBaseline:
             recording = replace(recording, requests=())
         self.model = ScenarioModel(recording, result.steps)
 
-        if not plan.has_command:  # The gaps report any problem.
+        if not has_command(plan):  # The gaps report any problem.
             has_verdict = result.exit_code in (EXIT_FAILED, EXIT_UNKNOWN)
             return RunAssessment(None if has_verdict else result)
 

@@ -10,6 +10,7 @@ from weaklink.apps.compose.compose_trial import observe_project
 from weaklink.apps.compose.container_spec import DATABASE_PROTOCOLS
 from weaklink.apps.compose.system import ComposeSystem
 from weaklink.apps.intercept.steps import StepEvent, StepKind
+from weaklink.apps.plan_sections import SweepSection
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -23,7 +24,7 @@ _VOLATILE = (
 def find_unknown_databases(plan: Plan, events: Sequence[StepEvent]) -> dict[str, str]:
     """Return the protocol of each service that answers queries, but has no database URL."""
     system = _build_system(plan)
-    rules = IgnoreRules(plan.observe.ignore)
+    rules = IgnoreRules(plan.get_section(SweepSection).observe.ignore)
     servers = {(event.step.receiver, event.protocol) for event in events}
     return {
         receiver: protocol

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.traffic import UndecodedTraffic
+from weaklink.apps.plan_sections import COMPOSE, SweepSection
 from weaklink.apps.sweep import gaps
 from weaklink.apps.sweep.baseline import SweepBaseline
 from weaklink.apps.sweep.case_table import CaseTable
@@ -23,7 +24,7 @@ from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, ServiceCoverage, Swe
 from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.plan.schema import COMPOSE, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import SearchEvent
@@ -109,7 +110,7 @@ class SweepReporter:
         )
 
     def _list_ignored_services(self) -> list[str]:
-        rules = IgnoreRules(self._baseline.runs.plan.observe.ignore)
+        rules = IgnoreRules(self._baseline.runs.plan.get_section(SweepSection).observe.ignore)
         return [name for name in self._baseline.services if rules.is_ignored(name, "*")]
 
     def get_coverage(self) -> SweepCoverage:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgspec
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import StepEffect
+from weaklink.apps.plan_sections import COMMAND, SweepSection, decode_session, encode_session
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.request_cases import make_case_spec
 from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, SweepTask
@@ -16,7 +16,7 @@ from weaklink.apps.sweep.sweep_cases import SweepCase, make_case_plan
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
-from weaklink.harness.plan.schema import COMMAND, Plan, dump_plan
+from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.reproduction.repro_command import format_sweep_command
 from weaklink.harness.search.case_source import PlannedRun
 
@@ -139,4 +139,5 @@ class RunPlanner:
 
 
 def _add_session(plan: Plan, spec: SessionSpec) -> Plan:
-    return replace(plan, sweep_session=msgspec.json.encode(spec).decode())
+    # The run gets a copy, with exactly the values that a replay of its saved plan will read.
+    return plan.with_section(SweepSection, sweep_session=decode_session(encode_session(spec)))

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import COMPOSE, SweepSection, has_scenario
 from weaklink.apps.requirements import require_apps_extra
 from weaklink.apps.sweep import gaps, sweep_cases
 from weaklink.apps.sweep.admission import RunAdmission
@@ -19,6 +20,7 @@ from weaklink.apps.sweep.events import CaseFinished, StepsRecorded
 from weaklink.apps.sweep.extent import UNDECIDED_STATUSES
 from weaklink.apps.sweep.idle_run import observe_idle_run
 from weaklink.apps.sweep.options import SweepOptions
+from weaklink.apps.sweep.plan_loader import load_sweep_plan
 from weaklink.apps.sweep.progress import SweepClock
 from weaklink.apps.sweep.report.finding_text import map_accepted_reasons
 from weaklink.apps.sweep.reporter import SweepReporter
@@ -34,7 +36,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.drivers.live.hosts.capability_probe import can_isolate_networks
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.plan.schema import COMPOSE, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.executors.process_pool import preload_modules
 from weaklink.harness.runner.plans import plan_loader
@@ -74,7 +76,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     if sweep.depth not in (1, 2):
         raise UserError(f"depth: expected 1 or 2, got {sweep.depth!r}")
 
-    plan = plan_loader.load_sweep_plan(name, options.overrides, sweep.command, sweep.entry)
+    plan = load_sweep_plan(name, options.overrides, sweep.command, sweep.entry)
     executor = options.executor
     executor.select_shard(())  # Report an invalid --shard before the first run.
     admission = None
@@ -99,7 +101,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
 def _can_run_side_by_side(plan: Plan) -> bool:
     """Return whether a live scenario's clusters share no port and no server."""
     is_local = plan.hosts == "local" and "base_port" not in plan.driver_options
-    if not (is_local and plan.has_scenario) or plan.driver.deterministic:
+    if not (is_local and has_scenario(plan)) or plan.driver.deterministic:
         return False
     system = ResolvedPlan(plan).system
     if not isinstance(system, ExternalSystem) or system.node_settings.host_services:
@@ -130,8 +132,9 @@ class _SweepSource(CaseSource[SweepResult]):
         assert plan.path is not None
         source = str(plan_loader.relative_to_cwd(plan.path))
         accepted = load_accepted(get_accepted_path(plan.path))
-        ignored = (*plan.observe.ignore, *accepted.ignore, *sweep.ignore)
-        plan = replace(plan, observe=replace(plan.observe, ignore=ignored))
+        observe = plan.get_section(SweepSection).observe
+        ignored = (*observe.ignore, *accepted.ignore, *sweep.ignore)
+        plan = plan.with_section(SweepSection, observe=replace(observe, ignore=ignored))
 
         results_dir = options.overrides.results_dir
         shard = options.executor.shard

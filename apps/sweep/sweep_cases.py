@@ -31,13 +31,14 @@ from weaklink.apps.intercept.steps import (
     StepFault,
     StepKind,
 )
+from weaklink.apps.plan_sections import COMPOSE, ApplicationSection, SweepSection, has_scenario
 from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.apps.sweep.session_spec import CaseKind, RequestId
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, Thresholds
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 
 DEFAULT_TIME_LIMIT = 3 * SECOND
 MAX_RATE = 8.0
@@ -218,18 +219,17 @@ def make_recording_plan(
         options["services"] = {
             name: _with_restart(service) for name, service in options["services"].items()
         }
-    thresholds = Thresholds() if plan.has_scenario else Thresholds(1, 0, 0)
+    thresholds = Thresholds() if has_scenario(plan) else Thresholds(1, 0, 0)
     if plan.thresholds.min_ok_ops == 0:
         thresholds = replace(thresholds, min_ok_ops=0)
     time_limit = plan.time_limit if keeps_time_limit else min(plan.time_limit, DEFAULT_TIME_LIMIT)
     return replace(
-        plan,
+        plan.with_section(SweepSection, record_steps=True),
         name=f"sweep-{plan.name}",
         title="no faults",
         description="",
         system=ComponentSpec(plan.system.name, _with_restart(options)),
         nemesis=(),
-        record_steps=True,
         time_limit=time_limit,
         rate=plan.rate if keeps_rate else min(plan.rate or MAX_RATE, MAX_RATE),
         thresholds=thresholds,
@@ -248,12 +248,11 @@ def _with_restart(service: Any) -> Any:
 def make_case_plan(recording: Plan, case: SweepCase) -> Plan:
     """Return the plan that injects the faults of a case. It lasts until they have ended."""
     end = max(placed.time + placed.duration for placed in case.faults)
-    settle = recording.settle
+    settle = recording.get_section(ApplicationSection).settle
     if settle is None and recording.driver.deterministic and not case.awaits_retries:
         settle = SIMULATED_SETTLE
     return replace(
-        recording,
-        settle=settle,
+        recording.with_section(ApplicationSection, settle=settle),
         title=str(case),
         nemesis=tuple(placed.to_spec() for placed in case.faults),
         time_limit=max(recording.time_limit, (end // SECOND + 2) * SECOND),

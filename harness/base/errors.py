@@ -22,6 +22,7 @@ from traceback import walk_tb
 from typing import Any, NamedTuple, Self, TypedDict, Unpack
 
 from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.former_names import FORMER_NAMES
 from weaklink.harness.base.suggestions import find_suggestion
 
 
@@ -192,10 +193,6 @@ class PlanWarning(Warning):
     """A plan is valid, but may not do what its author expects."""
 
 
-class PlanDeprecationWarning(PlanWarning, FutureWarning):
-    """A plan or an override uses a deprecated spelling."""
-
-
 class HistoryError(UserError):
     """A history cannot be read. The message names the file and the line."""
 
@@ -342,6 +339,9 @@ def suggest_spelling(name: str, candidates: Collection[str]) -> str:
     >>> suggest_spelling("xyz", ["craq", "raft"])
     'one of craq, raft'
     """
+    for former, current in FORMER_NAMES:
+        if name == former and current in candidates:
+            return f"did you mean {current!r}?"
     if suggestion := find_suggestion(name, candidates):
         return suggestion.question
     return f"one of {', '.join(sorted(candidates))}"

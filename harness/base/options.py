@@ -54,7 +54,6 @@ class OptionCode(StrEnum):
     MISSING_KEY = "missing-key"
     MISSING_PORT_PLACEHOLDER = "missing-port-placeholder"  # No `{client}` in a node's command.
     DUPLICATE_KEY = "duplicate-key"
-    REMOVED_OPTION = "removed-option"
     WRONG_TYPE = "wrong-type"
     OUT_OF_RANGE = "out-of-range"
     INVALID_VALUE = "invalid-value"

@@ -44,6 +44,7 @@ SYNONYMS = (
     SynonymEntry("properties", "invariants assertions probes"),
     SynonymEntry("expect", "expected expectations assert"),
     SynonymEntry("recovery_time", "cooldown quiesce"),
+    SynonymEntry("silent_wipe", "announced", "with the opposite value"),
     SynonymEntry("driver", "mode backend"),
     SynonymEntry("sim", "simulation simulated simulator"),
     SynonymEntry("live", "real"),

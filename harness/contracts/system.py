@@ -66,17 +66,6 @@ def is_import_path(name: str) -> bool:
     return re.fullmatch(r"(?!jepsen:)[\w-]+(\.[\w-]+)*:\w+", name) is not None
 
 
-def is_user_class(name: str) -> bool:
-    """Return whether a workload's name refers to a `User` class, rather than to a factory.
-
-    A plan is validated without importing its code, so the capital letter decides.
-
-    >>> is_user_class("shop_test:Shopper"), is_user_class("my_tests:build_workload")
-    (True, False)
-    """
-    return is_import_path(name) and short_name(name)[0].isupper()
-
-
 def short_name(name: str) -> str:
     """Strip the module from a component name: "my_tests:Missing" becomes "Missing"."""
     return name.rpartition(":")[2]

@@ -1,1 +1,1 @@
-"""Test plans: YAML parsing with source locations, deprecated names, and the Plan struct."""
+"""Test plans: YAML parsing with source locations, and the Plan struct."""

@@ -5,29 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from msgspec import Struct
-
 from weaklink.harness.base.options import dump_options
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.plan.schema import OPERATIONS, Plan
-
-
-class DisabledCheck(Struct, frozen=True):
-    """A check, or a part of one, that a plan has turned off.
-
-    Attributes:
-        check: The name of the check or property, or "" if the setting applies to all checks of the
-            workload.
-        setting: The path of the responsible key in the plan.
-        part: What is not checked, as a noun phrase. It is "" if the whole check is off.
-    """
-
-    check: str
-    setting: str
-    part: str = ""
-
-    def __str__(self) -> str:
-        return f"{': '.join(filter(None, [self.check, self.part]))} ({self.setting})"
+from weaklink.harness.plan.schema import DisabledCheck, Plan
 
 
 def find_disabled_checks(
@@ -42,7 +22,7 @@ def find_disabled_checks(
         *_find_data_losses(plan, checks.get("availability", {})),
         *_find_zero_thresholds(plan),
         *_find_workload_settings(plan),
-        *_find_property_settings(plan),
+        *(item for section in plan.sections for item in section.find_disabled_checks(plan)),
         *_find_log_settings(plan),
     )
 
@@ -87,37 +67,6 @@ def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:
         yield DisabledCheck("", "workload.allow", f"detection of {names}")
     if options.get("duplicates"):
         yield DisabledCheck("", "workload.duplicates", "detection of duplicates")
-    if plan.workload.name == OPERATIONS:
-        for name, operation in _as_mapping(options.get("operations")).items():
-            path = f"workload.operations.{name}"
-            if isinstance(operation, list) and operation:  # The first request has the options.
-                operation = operation[0]
-                path += ".0"
-            if _as_mapping(operation).get("min_ok_ops") == 0:
-                setting = f"{path}.min_ok_ops"
-                yield DisabledCheck("", setting, f"minimum of successful `{name}` operations")
-
-
-def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
-    """Yield the parts of property checks that options such as `ignore_others` disable."""
-    if plan.settle == 0:
-        yield DisabledCheck("", "settle", "the settling period")
-    for index, entry in enumerate(plan.properties):
-        for timing in ("always", "eventually"):
-            name = str(entry.get("name"))
-            query = entry.get(timing)
-            path = f"properties.{index}.{timing}"
-            if isinstance(query, list) and query:
-                path = f"{path}.{len(query) - 1}"
-                query = query[-1]
-            query = _as_mapping(query)
-            if query.get("ignore_others"):
-                part = "detection of rejected and invented values"
-                yield DisabledCheck(name, f"{path}.ignore_others", part)
-            if query.get("distinct"):
-                yield DisabledCheck(name, f"{path}.distinct", "counting of repeated values")
-            if query.get("settle") in (0, "0", "0s", "0ms"):
-                yield DisabledCheck(name, f"{path}.settle", "the settling period")
 
 
 def _find_log_settings(plan: Plan) -> Iterator[DisabledCheck]:

@@ -1,4 +1,4 @@
-"""Read a plan: parse the YAML, apply renames and overrides, and convert the top level.
+"""Read a plan: parse the YAML, apply the overrides, and convert the top level.
 
 The options of components stay plain data here. `runner.building.plan_builder` validates them.
 """
@@ -7,73 +7,47 @@ from __future__ import annotations
 
 import os
 import re
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
-
 from weaklink.harness.base.errors import (
-    PlanDeprecationWarning,
     PlanError,
-    PlanWarning,
     SourceLocation,
     ValidationIssue,
+    suggest_spelling,
 )
-from weaklink.harness.base.literal_braces import protect_braces, restore_braces
-from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
-from weaklink.harness.compat.application_renames import is_movable_service_key
-from weaklink.harness.compat.plan_renames import RENAMES
-from weaklink.harness.compat.rename_rules import PlanRenamer, RenamedKey
-from weaklink.harness.contracts.system import is_import_path, is_user_class
+from weaklink.harness.base.options import OptionCode, OptionError, Options, convert_fields
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import (
-    COMMAND,
-    COMPOSE,
+    DEFAULT_NODES,
     DEFAULT_SERVICE,
     MAX_CLIENTS,
-    OPERATIONS,
-    PROGRAM,
+    NO_WORKLOAD,
+    PLAN_SECTIONS,
     SERVICES,
     ClientsPerNode,
     Plan,
     PlanDocument,
-    stable_field_path,
+    ScheduledOp,
 )
-from weaklink.harness.plan.secret_variables import find_secret_names
+from weaklink.harness.plan.secret_variables import record_variables
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.template_fields import protect_variables
 from weaklink.harness.plan.yaml_source import (
     FieldOverride,
     PlanNode,
-    UnexpandedEnviron,
     apply_override,
     build_tree,
-    expand_selected,
-    find_variable_names,
     parse_yaml_file,
     sort_issues,
 )
 
 PlanSource = Path | Mapping[str, Any]
-_DEFAULT_NODES = 3
-_USER_SYSTEMS = (PROGRAM, SERVICES, COMPOSE)  # Their options are templates.
+# The keys that affect how a system starts.
 _SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options", "overrides"}
-# Fields of properties and workloads that are needed to check a saved run again.
-_NEEDED_TO_CHECK = re.compile(
-    r"\.properties\.\d+\.(name|python)$"
-    r"|\.properties\.\d+\.(always|eventually)(\.\d+)?"
-    r"\.(expect(\..+)?|occurs|within|every|service)$"
-    r"|\.workload(?!\.(operations|login|headers|command|environment)\.)"
-    r"|\.workload\.(login|operations\.[^.]+)(\.\d+)?\.(weight|service)$"
-)
 _ENVIRONMENT_VALUE = re.compile(
     r"(\.system(\.services\.[^.]+)?|\.nemesis(\.\d+)?\.to|\.workload)\.(environment|variables)\..+"
-)
-# Fields that select or replace a component, and so decide which rename rules apply.
-_COMPONENT_FIELD = re.compile(
-    r"system(\.name|\.command|\.services(\.[^.]+(\.(?P<service_key>[^.]+))?)?)?"
-    r"|workload(\.name|\.operations|\.command)?|nemesis(\.\d+)?(\.fault)?"
 )
 
 
@@ -81,27 +55,15 @@ class ParsedPlan(NamedTuple):
     """The outcome of parsing.
 
     Attributes:
-        plan: The plan, with defaults in place of invalid values. None if it has no usable name,
-            system or workload.
+        plan: The plan, with defaults in place of invalid values. None if it has no usable system or
+            workload.
         tree: The YAML tree, which locates errors.
         issues: The problems that were found.
-        deprecations: One line for each deprecated spelling.
-        notes: One line for each part of the plan that is ignored.
     """
 
     plan: Plan | None
     tree: PlanNode
     issues: list[ValidationIssue]
-    deprecations: list[str]
-    notes: Sequence[str] = ()
-
-    def warn(self) -> ParsedPlan:
-        """Issue a warning for each deprecated spelling and each note, and return `self`."""
-        for message in self.deprecations:
-            warnings.warn(message, PlanDeprecationWarning, stacklevel=3)
-        for message in self.notes:
-            warnings.warn(message, PlanWarning, stacklevel=3)
-        return self
 
     def require_valid(self, errors: Sequence[OptionError] = ()) -> Plan:
         """Return the plan, or raise PlanError with the parser's issues and the given `errors`."""
@@ -117,95 +79,111 @@ def read_plan(
     *,
     environ: Mapping[str, str] | None = None,
 ) -> Plan:
-    """Read a plan file without validating its system, workload and fault options.
-
-    Deprecated keys are translated without a warning. `overrides` are changes like those of `--set`.
-    `environ` supplies the values of `${NAME}` variables.
+    """Read a plan file without validating the options of its system, workload and faults.
 
     Raises:
         PlanError: If the file or the top level of the plan is invalid.
     """
-    return parse_plan(path, overrides, environ).require_valid()
+    return PlanDraft(path, overrides, environ).parse().require_valid()
 
 
-def parse_plan(
-    source: PlanSource,
-    overrides: Sequence[str | FieldOverride] = (),
-    environ: Mapping[str, str] | None = None,
-    *,
-    system_only: bool = False,
-    command: Sequence[str] = (),
-    derived_text: str = "",
-) -> ParsedPlan:
-    """Parse a YAML file or an equivalent mapping, and collect every problem.
+class PlanDraft:
+    """The YAML tree of a plan, which can be edited until `parse` converts it.
+
+    Problems are collected instead of raised, so that the user sees all of them at once.
 
     Args:
-        source: The file or the mapping.
+        source: A YAML file, or a mapping with the same content.
         overrides: Changes such as "system.bug=x", applied in order.
         environ: The values for `${NAME}`. By default, the environment of this process.
-        system_only: Whether to ignore the workload, faults and checks. The result then has a
-            workload without operations, and its driver is live unless the plan names another.
-        command: A command that replaces the workload. Variables in it are not expanded.
-        derived_text: A plan that was derived from the file, to parse instead of its content.
+        text: YAML to read in place of the file's content.
 
     Raises:
-        PlanError: If the file cannot be read as a YAML mapping at all.
+        PlanError: If the source is not a YAML mapping at all.
     """
-    issues: list[ValidationIssue] = []
-    environ = os.environ if environ is None else environ
-    path = None if isinstance(source, Mapping) else source
-    tree = (
-        build_tree(source) if path is None else parse_yaml_file(path, environ, issues, derived_text)
-    )
+
+    def __init__(
+        self,
+        source: PlanSource,
+        overrides: Sequence[str | FieldOverride] = (),
+        environ: Mapping[str, str] | None = None,
+        *,
+        text: str = "",
+    ) -> None:
+        self._environ = os.environ if environ is None else environ
+        self._issues: list[ValidationIssue] = []
+        self._path: Path | None = None
+        if isinstance(source, Mapping):
+            self.tree = build_tree(source)
+        else:
+            self._path = source
+            self.tree = parse_yaml_file(source, self._environ, self._issues, text)
+        self._include_system_file()
+        self.tree.record_paths()
+        self.apply_overrides(overrides)
+
+    def apply_overrides(self, overrides: Sequence[str | FieldOverride]) -> None:
+        """Apply changes such as those of `--set`, in order."""
+        for change in overrides:
+            apply_override(self.tree, _as_override(change), self._environ, self._issues)
+
+    def keep_only_system(self) -> None:
+        """Remove the workload, the faults and the checks, and make `live` the default driver."""
+        for key in _list_plan_keys() - _SYSTEM_KEYS:  # Unknown keys remain errors.
+            self.tree.value.pop(key, None)
+        self.tree.value["workload"] = build_tree(NO_WORKLOAD)
+        self.tree.value.setdefault("driver", build_tree("live"))
+
+    def parse(self) -> ParsedPlan:
+        """Convert the tree to a plan."""
+        tree = self.tree
+
+        # 1. Convert each top-level key to its type.
+        if not _has_custom_system(tree):  # Its options can mean anything.
+            _keep_environment_as_written(tree)
+        plan, errors = _convert_tree(tree, self._path)
+
+        # 2. Keep the braces in variables literal. Only the plan says which values are templates.
+        if plan and any("{" in value for _, value in tree.collect_variables()):
+            protect_variables(plan, tree, self._environ)
+            plan, errors = _convert_tree(tree, self._path)
+
+        if plan:
+            # 3. Note which values came from secrets, so that they are never saved.
+            plan = record_variables(plan, tree, self._environ)
+
+            # 4. Apply the defaults and the rules of the optional packages.
+            for section in plan.sections:
+                plan = section.complete(plan, tree)
+                errors += section.check(plan, tree)
+
+        return ParsedPlan(plan, tree, self._issues + _locate_errors(tree, errors, self._issues))
+
+    def _include_system_file(self) -> None:
+        """Replace a `system` that names a YAML file with its content, or with null if invalid."""
+        system = self.tree.child("system")
+        if not (
+            system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml"))
+        ):
+            return
+        file = (self._path or Path()).parent / system.value
+        try:
+            self.tree.value["system"] = parse_yaml_file(file, self._environ, self._issues)
+        except PlanError as error:
+            for issue in error.issues:
+                if issue.location.line:
+                    self._issues.append(issue._replace(path="system"))
+                else:
+                    message = f"{file}: {issue.message}"
+                    code = OptionCode(issue.code)
+                    self._issues.append(self.tree.locate_issue(("system",), message, code))
+            self.tree.value["system"] = PlanNode(None, system.location)
+
+
+def _has_custom_system(tree: PlanNode) -> bool:
     system = tree.child("system")
-    if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
-        _include_system(tree, (path or Path()).parent / system.value, environ, issues)
-
-    replaced = None
-    if command:
-        from weaklink.apps.sweep import command_workload
-
-        replaced = command_workload.replace_workload(tree, command)
-    deprecations = _apply_overrides_and_renames(tree, overrides, environ, issues)
-    notes = command_workload.remove_dependent_properties(tree, replaced) if replaced else []
-
-    system = tree.child("system")
-    workload = tree.child("workload")
-    if (system and system.child(COMPOSE)) or (workload and workload.child(COMMAND)):
-        tree.value.setdefault("driver", build_tree("live"))  # Neither can be simulated.
-    if system_only:
-        _keep_only_system(tree)
-    system_name = system.child("name") if system else None
-    if not (system_name and is_import_path(str(system_name.value))):
-        _keep_environment_as_written(tree)
-
-    plan, errors = _convert_tree(tree, path, environ)
-    if plan and any("{" in value for _, value in tree.collect_variables()):
-        protect_variables(tree, environ, has_programs=plan.system.name in _USER_SYSTEMS)
-        plan, errors = _convert_tree(tree, path, environ)
-    issues += _locate_errors(tree, errors, issues)
-    if plan and path and not plan.python_path:
-        plan = replace(plan, python_path=_find_python_path(plan, path.parent))
-    return ParsedPlan(plan, tree, issues, deprecations, notes)
-
-
-def _apply_overrides_and_renames(
-    tree: PlanNode,
-    overrides: Sequence[str | FieldOverride],
-    environ: Mapping[str, str],
-    issues: list[ValidationIssue],
-) -> list[str]:
-    """Change `tree` in place, and return a warning for each deprecated spelling."""
-    tree.record_paths()
-    renamer = PlanRenamer(RENAMES, tree, issues)
-    early, late = _split_overrides([_as_override(change) for change in overrides])
-    for change in early:
-        apply_override(tree, change, environ, issues)
-    renamer.apply(*(SourceLocation(change.flag) for change in early))
-    for change in late:
-        apply_override(tree, change, environ, issues)
-        renamer.apply(SourceLocation(change.flag))
-    return renamer.warnings
+    name = system.child("name") if system else None
+    return name is not None and is_import_path(str(name.value))
 
 
 def _keep_environment_as_written(node: PlanNode, field: str = "") -> None:
@@ -215,50 +193,6 @@ def _keep_environment_as_written(node: PlanNode, field: str = "") -> None:
         node.value = node.spelling
     for key, child in node.children():
         _keep_environment_as_written(child, f"{field}.{key}")
-
-
-def _keep_only_system(tree: PlanNode) -> None:
-    """Remove the keys that do not affect how the system starts. Unknown keys remain errors."""
-    for key in set(PlanDocument.__struct_fields__) - _SYSTEM_KEYS:
-        tree.value.pop(key, None)
-    tree.value["workload"] = build_tree({"name": OPERATIONS})
-    tree.value.setdefault("driver", build_tree("live"))
-
-
-def _find_python_path(plan: Plan, directory: Path) -> str:
-    """Return the plan's `directory` if its Python code is there, so that a saved plan finds it."""
-    references = list(plan.python_properties.values())
-    if plan.has_user_class:
-        references.append(plan.workload.name)
-    packages = {re.split("[.:]", reference)[0] for reference in references}
-    if not any(
-        (directory / f"{name}.py").is_file() or (directory / name).is_dir() for name in packages
-    ):
-        return ""
-    real = directory.resolve()
-    cwd = Path.cwd()
-    if real == cwd:
-        return ""
-    return str(real.relative_to(cwd) if real.is_relative_to(cwd) else real)
-
-
-def _include_system(
-    tree: PlanNode, file: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
-) -> None:
-    """Load the YAML file that a plan's `system` key names, and put its content under that key.
-
-    If the file is invalid, append its problems to `issues` and set `system` to null.
-    """
-    try:
-        tree.value["system"] = parse_yaml_file(file, environ, issues)
-    except PlanError as error:
-        issues += [
-            ValidationIssue(issue.location, "system", issue.message, issue.code)
-            if issue.location.line
-            else tree.locate_issue(("system",), f"{file}: {issue.message}", OptionCode(issue.code))
-            for issue in error.issues
-        ]
-        tree.value["system"] = PlanNode(None, tree.value["system"].location)
 
 
 def _locate_errors(
@@ -288,48 +222,14 @@ def _as_override(change: str | FieldOverride) -> FieldOverride:
     return FieldOverride(flag, field, text)
 
 
-def _split_overrides(
-    changes: Sequence[FieldOverride],
-) -> tuple[list[FieldOverride], list[FieldOverride]]:
-    """Split `--set` overrides into two lists, `(early, late)`.
-
-    Early overrides are applied before the plan's deprecated keys are renamed, and late ones
-    afterwards.
-
-    An override is early if it chooses the system, the workload or a fault, because that choice
-    decides which keys are renamed. An override is also early if a subsequent early override
-    replaces it. All others are late, because they may use a key's new name while the file uses the
-    old name.
-    """
-    early: list[FieldOverride] = []
-    late: list[FieldOverride] = []
-    for change in reversed(changes):
-        is_replaced = any(change.field.startswith(f"{later.field}.") for later in early)
-        if is_replaced or _selects_component(change.field):
-            early.insert(0, change)
-        else:
-            late.insert(0, change)
-    return early, late
+def _list_plan_keys() -> set[str]:
+    keys = set(PlanDocument.__struct_fields__)
+    for section in PLAN_SECTIONS.values():
+        keys.update(section.__struct_fields__)
+    return keys
 
 
-def _selects_component(field: str) -> bool:
-    """Return whether a plan field determines which system, workload or fault is used.
-
-    `field` is a dotted path, as in `--set`. The result is False for a field that only sets an
-    option of the chosen component.
-    """
-    match = _COMPONENT_FIELD.fullmatch(field)
-    if match is None:
-        return False
-    key = match["service_key"]  # A database, unless the key can be renamed or moved.
-    return not is_movable_service_key(key) and not any(
-        isinstance(rule, RenamedKey) and key in (rule.path, rule.new) for rule in RENAMES
-    )
-
-
-def _convert_tree(
-    tree: PlanNode, path: Path | None, environ: Mapping[str, str]
-) -> tuple[Plan | None, list[OptionError]]:
+def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[OptionError]]:
     """Convert a YAML tree to a Plan, and return it with the errors that were found.
 
     The plan is None if it lacks a usable system or workload.
@@ -338,45 +238,58 @@ def _convert_tree(
         message = "this file describes a program, not a plan; name it as the `system` of a plan"
         return None, [OptionError((), message, OptionCode.MISSING_KEY)]
 
-    plan_keys = PlanDocument.__struct_fields__
-    data = {
-        key: value
-        for key, value in tree.to_builtins().items()
-        if value is not None or key not in plan_keys
-    }
+    # A key without a value has its default.
+    data = {key: value for key, value in tree.to_builtins().items() if value is not None}
     for key in ("title", "description"):  # These are only displayed, so variables stay as written.
         if key in data and tree.value[key].source_text:
             data[key] = tree.value[key].source_text.replace("$${", "${")
     data.setdefault("name", path.stem if path else _name_from_components(data))
-    values, errors = convert_fields(PlanDocument, data)
-    if (name := tree.child("name")) and name.source_text:
-        message = (
-            "the plan's name cannot use an environment variable, which may hold a secret, "
-            "because the name is saved with the results; use `--set name=...`"
-        )
-        errors.insert(0, OptionError(("name",), message))
+
+    errors = list(_check_top_level(tree))
+    values = _convert_keys(PlanDocument, data, errors)
+    sections = tuple(
+        section(**_convert_keys(section, data, errors)) for section in PLAN_SECTIONS.values()
+    )
     if "system" not in values or "workload" not in values:
         return None, errors
 
     errors += _resolve_counts(values)
     if "ops" in values:
-        # Sort the nodes too, so that an index in the plan leads to the entry that the user wrote.
-        ops = values["ops"]
-        nodes = tree.value["ops"].value
-        order = sorted(range(len(ops)), key=lambda index: ops[index].at)
-        values["ops"] = tuple(ops[index] for index in order)
-        nodes[:] = [nodes[index] for index in order]
+        values["ops"] = _sort_ops(values["ops"], tree.value["ops"].value)
     values.setdefault("name", "run")  # The name is invalid; validate the rest all the same.
+    return Plan(**values, path=path, sections=sections), errors
 
-    names = find_variable_names(tree.collect_variables().values())
-    secret_names = _select_secret_names(names, values.get("secrets", ()), environ)
-    public = {name: environ.get(name) for name in names if name not in secret_names}
-    return Plan(
-        **values,
-        path=path,
-        variables=_find_secret_variables(tree, values, public),
-        shell_variables={name: public.get(name) for name in names if name in environ},
-    ), errors
+
+def _check_top_level(tree: PlanNode) -> Iterator[OptionError]:
+    """Yield an error for a name that uses a variable, and for each unknown key."""
+    if (name := tree.child("name")) and name.source_text:
+        message = (
+            "the plan's name cannot use an environment variable, which may hold a secret, "
+            "because the name is saved with the results; use `--set name=...`"
+        )
+        yield OptionError(("name",), message)
+    known_keys = _list_plan_keys()
+    for key in tree.value:
+        if key not in known_keys:
+            message = f"unknown key: {suggest_spelling(key, known_keys)}"
+            yield OptionError((key,), message, OptionCode.UNKNOWN_KEY)
+
+
+def _convert_keys(
+    struct: type[Options], data: Mapping[str, Any], errors: list[OptionError]
+) -> dict[str, Any]:
+    """Return the valid values of the keys that `struct` declares, and add the rest to `errors`."""
+    declared = {key: value for key, value in data.items() if key in struct.__struct_fields__}
+    values, invalid = convert_fields(struct, declared)
+    errors += invalid
+    return values
+
+
+def _sort_ops(ops: Sequence[ScheduledOp], nodes: list[PlanNode]) -> tuple[ScheduledOp, ...]:
+    """Return `ops` in the order of time. Their `nodes` are sorted in place, to locate errors."""
+    order = sorted(range(len(ops)), key=lambda index: ops[index].at)
+    nodes[:] = [nodes[index] for index in order]
+    return tuple(ops[index] for index in order)
 
 
 def _name_from_components(data: Mapping[str, Any]) -> str:
@@ -405,16 +318,10 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             )
             yield OptionError(("nodes",), message, OptionCode.CONFLICT)
         values["nodes"] = count
-    if values["system"].name == COMPOSE and values.get("nodes", _DEFAULT_NODES) != _DEFAULT_NODES:
-        message = "does not apply to a Compose file; set `replicas` in the system's `services`"
-        yield OptionError(("nodes",), message, OptionCode.CONFLICT)
 
     if isinstance(values.get("concurrency"), ClientsPerNode):
-        clients = values.pop("concurrency") * values.get("nodes", _DEFAULT_NODES)
-        if values["system"].name == COMPOSE:
-            message = "a number per node does not apply to a Compose file; give the total number"
-            yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
-        elif clients > MAX_CLIENTS:
+        clients = values.pop("concurrency") * values.get("nodes", DEFAULT_NODES)
+        if clients > MAX_CLIENTS:
             message = f"expected {MAX_CLIENTS} or less, got {clients}"
             yield OptionError(("concurrency",), message, OptionCode.OUT_OF_RANGE)
         else:
@@ -432,60 +339,3 @@ def count_service_nodes(services: Any) -> int:
         if not options.get("oneshot"):
             count += replicas if isinstance(replicas, int) else 1
     return max(count, 1)
-
-
-def _select_secret_names(
-    names: Sequence[str], declared: Sequence[str], environ: Mapping[str, str]
-) -> set[str]:
-    """Return those of the variables `names` that are `declared` secret or look like secrets."""
-    if isinstance(environ, UnexpandedEnviron):  # The values are unknown.
-        return set(names)
-    # A declared secret may also be part of a variable that the plan uses.
-    return find_secret_names(
-        {name: environ.get(name, "") for name in (*names, *declared)}, declared
-    )
-
-
-def _find_secret_variables(
-    tree: PlanNode, values: Mapping[str, Any], public: Mapping[str, str | None]
-) -> dict[tuple[str, str], str]:
-    """Find the plan values that contain a secret from an environment variable.
-
-    A saved plan shows the original `${NAME}` text instead of such a value. Values that are needed
-    to check a saved run again are never treated as secrets.
-
-    Args:
-        tree: The plan's YAML tree, which remembers where variables were expanded.
-        values: The plan's parsed top-level fields.
-        public: The variables that are not secrets, with their values, or None if they are not set.
-
-    Returns:
-        For each `(field path, expanded value)`, the text in which only the secrets are unexpanded.
-    """
-    system = values["system"].name
-    has_requests = values["workload"].name in (OPERATIONS, COMMAND)
-    patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]
-    if (
-        is_import_path(system)
-        or system in _USER_SYSTEMS
-        or has_requests
-        or is_user_class(values["workload"].name)
-        or values.get("properties")
-    ):
-        patterns += [r"\.system\.(?!name$)", r"\.nemesis\.to\b"]
-    if has_requests:
-        patterns.append(r"\.workload\b")
-    may_hold_secret = re.compile("|".join(patterns)).match
-
-    in_templates = {
-        name: protect_braces(value) if value else value for name, value in public.items()
-    }
-    secret_variables = {}
-    for (field, value), written in tree.collect_variables().items():
-        stable_path = stable_field_path(field)
-        uses_secret = any(name not in public for name in find_variable_names([written]))
-        if uses_secret and may_hold_secret(stable_path) and not _NEEDED_TO_CHECK.match(field):
-            has_protected_braces = restore_braces(value) != value
-            public_values = in_templates if has_protected_braces else public
-            secret_variables[stable_path, value] = expand_selected(written, public_values)
-    return secret_variables

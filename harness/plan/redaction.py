@@ -103,7 +103,7 @@ class _SubstringIndex:
 
 def _find_code_secrets(plan: Plan) -> list[tuple[str, str]]:
     """Return the secret variables that a plan's Python code could read from `os.environ`."""
-    if not (plan.has_user_class or plan.python_properties):
+    if not any(section.reads_environment(plan) for section in plan.sections):
         return []
     return [
         (name, value)

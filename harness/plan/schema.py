@@ -5,15 +5,18 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
-from msgspec import UNSET, DecodeError, Meta, Struct, UnsetType, json
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.options import (
     Duration,
     OneOrMany,
@@ -31,22 +34,16 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.service_time import ServiceTimes
-from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
-
-if TYPE_CHECKING:
-    from weaklink.apps.sweep.session_spec import SessionSpec
+from weaklink.harness.plan.yaml_source import PlanNode
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
-COMPOSE = "compose"  # The system of a plan that names a Compose file.
-OPERATIONS = "operations"  # The workload of a plan that defines its own operations.
-COMMAND = "command"  # The workload of a plan whose requests come from a command.
+NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses by itself.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
-# The keys that identify a component which has no `name`.
-IMPLIED_SYSTEMS = {"command": PROGRAM, "compose": COMPOSE, "services": SERVICES}
-IMPLIED_WORKLOADS = {"operations": OPERATIONS, "command": COMMAND}
+DEFAULT_NODES = 3
+STANDARD_KIND = "standard"  # See `Plan.kind`.
 
 LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
@@ -65,16 +62,8 @@ _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
 _YAML_STR_TAG = "tag:yaml.org,2002:str"
 _YAML_MAP_TAG = "tag:yaml.org,2002:map"
 # The keys that a saved plan has only if they are in use.
-_OMITTED_IF_EMPTY = (
-    "burst_on_role_change",
-    "pinned_clients",
-    "overrides",
-    "python_path",
-    "secrets",
-    "record_steps",
-    "sweep_session",
-)
-_OMITTED_IF_NONE = ("rate", "recovery_time", "max_outage", "settle")
+_OMITTED_IF_EMPTY = ("burst_on_role_change", "pinned_clients", "overrides", "secrets")
+_OMITTED_IF_NONE = ("rate", "recovery_time", "max_outage")
 
 
 class ComponentSpec(Struct, frozen=True):
@@ -89,12 +78,12 @@ class ComponentSpec(Struct, frozen=True):
 
 
 def _parse_component(
-    key: str, implied: Mapping[str, str], data: str | Mapping[str, Any]
+    key: str, list_implied: Callable[[], Mapping[str, str]], data: str | Mapping[str, Any]
 ) -> ComponentSpec:
     """Parse a plan's system, workload or fault, written as a name or as a mapping.
 
     In a mapping, `key` holds the name and the other entries are options. If `key` is absent,
-    `implied` maps an option, such as "command", to the name that it implies.
+    `list_implied()` maps an option, such as "command", to the name that it implies.
     """
     if isinstance(data, str):
         return ComponentSpec(data)
@@ -108,6 +97,7 @@ def _parse_component(
                 )
             raise OptionError((key,), message, OptionCode.WRONG_TYPE)
         return ComponentSpec(data[key], {k: v for k, v in data.items() if k != key})
+    implied = list_implied()
     for option, name in implied.items():
         if option in data:
             return ComponentSpec(name, dict(data))
@@ -120,17 +110,12 @@ def _parse_component(
     raise OptionError((), message, OptionCode.MISSING_KEY)
 
 
-def _component_type(key: str, implied: Mapping[str, str]) -> ScalarType:
-    """Return the parser and serializer for a plan's system, workload or fault entry.
-
-    Such an entry is a name, or a mapping in which `key` holds the name. A mapping may omit `key` if
-    it has one of the options in `implied`, such as "command". `implied` maps each such option to
-    the name that is then assumed.
-    """
+def _component_type(key: str, list_implied: Callable[[], Mapping[str, str]]) -> ScalarType:
+    """Return the parser and serializer for a plan's system, workload or fault entry."""
     return ScalarType(
         f"a name or a mapping with {key!r}",
         {"type": ["string", "object"]},
-        partial(_parse_component, key, implied),
+        partial(_parse_component, key, list_implied),
         lambda component: {key: component.name, **component.options},
     )
 
@@ -214,26 +199,29 @@ def _parse_log_pattern(text: str) -> str:
     return text
 
 
-def _decode_session(text: str) -> SessionSpec:
-    from weaklink.apps.sweep.session_spec import SessionSpec
+def list_implied_systems() -> dict[str, str]:
+    """Return the system that each key selects in a `system` without a `name`.
 
-    try:
-        return json.decode(text, type=SessionSpec)
-    except DecodeError as error:
-        raise ValueError(f"{error}; run `weaklink sweep` again to write this plan") from None
-
-
-def _parse_session(text: str) -> str:
-    if text:
-        _decode_session(text)
-    return text
+    These are the systems that run the user's own programs. The first key that is present decides.
+    """
+    implied = {"command": PROGRAM}
+    for section in PLAN_SECTIONS.values():
+        implied |= section.IMPLIED_SYSTEMS
+    return implied | {"services": SERVICES}
 
 
-_SweepSession = Annotated[str, ScalarType("JSON text", {"type": "string"}, _parse_session)]
+def list_implied_workloads() -> dict[str, str]:
+    """Return the workload that each key selects in a `workload` without a `name`."""
+    implied: dict[str, str] = {}
+    for section in PLAN_SECTIONS.values():
+        implied |= section.IMPLIED_WORKLOADS
+    return implied
+
+
 _NonNegative = Annotated[int, Meta(ge=0)]
-_SystemSpec = Annotated[ComponentSpec, _component_type("name", IMPLIED_SYSTEMS)]
-_WorkloadSpec = Annotated[ComponentSpec, _component_type("name", IMPLIED_WORKLOADS)]
-_FaultSpec = Annotated[ComponentSpec, _component_type("fault", {})]
+_SystemSpec = Annotated[ComponentSpec, _component_type("name", list_implied_systems)]
+_WorkloadSpec = Annotated[ComponentSpec, _component_type("name", list_implied_workloads)]
+_FaultSpec = Annotated[ComponentSpec, _component_type("fault", dict)]
 _PlanName = Annotated[
     str, ScalarType("a name", {"type": "string", "maxLength": MAX_NAME_LENGTH}, _parse_name)
 ]
@@ -393,19 +381,6 @@ class LogRules(Options, kw_only=False):
         )
 
 
-class ObserveOptions(Options):
-    """Which data a sweep compares.
-
-    Attributes:
-        redis: Patterns of the Redis keys to compare, such as `cart:*`.
-        ignore: Glob patterns of what not to compare: `table`, `service.table`, `table.column`, or
-            the route of a stub.
-    """
-
-    redis: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
-    ignore: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
-
-
 class PlanDocument(Options, kw_only=False):
     """A test plan: what to run, which faults to inject, and which verdicts to expect.
 
@@ -440,19 +415,9 @@ class PlanDocument(Options, kw_only=False):
         stop_on: Set to `invalid` to stop the run at the first violation.
         logs: What nodes must not log.
         service_times: How long a simulated node takes to handle each kind of message.
-        properties: Named queries with expected results.
-        settle: How long properties must keep holding after the workload, unless they set their own
-            `settle`. With faults, the default is 2 minutes in simulation, and 2 s in a live run.
-        python_path: A directory with the modules of a Python workload and Python properties. By
-            default, they are next to the plan or in the current directory.
         driver_options: Options of the driver, such as `latency` or `base_port`.
         overrides: Other values for numeric settings of the system, by name.
         secrets: The environment variables to redact, besides those that look like secrets.
-        observe: Which data a sweep compares.
-        record_steps: Whether the history records the requests between services. A `step` fault
-            implies it.
-        sweep_session: The references and cases of one cluster of a sweep, in JSON. `weaklink sweep`
-            writes this key.
     """
 
     name: _PlanName
@@ -471,7 +436,7 @@ class PlanDocument(Options, kw_only=False):
     pinned_clients: PinnedClients = PinnedClients()
     ops: tuple[ScheduledOp, ...] | None = None
     test_count: Annotated[int, Meta(ge=1, le=MAX_RUNS)] = 1
-    nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 3
+    nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = DEFAULT_NODES
     hosts: _Hosts = "local"
     recovery_time: Duration | None = None
     max_outage: Duration | None = None
@@ -482,15 +447,103 @@ class PlanDocument(Options, kw_only=False):
     stop_on: Literal["", "invalid"] = ""
     logs: LogRules = LogRules()
     service_times: ServiceTimes = ServiceTimes()
-    properties: tuple[Mapping[str, Any], ...] = ()
-    settle: Duration | None = None
     driver_options: Mapping[str, Any] = {}
     overrides: Mapping[str, _Setting] = {}
-    python_path: str = ""
     secrets: OneOrMany[str] = ()
-    observe: ObserveOptions = ObserveOptions()
-    record_steps: bool = False
-    sweep_session: _SweepSession = ""
+
+
+class DisabledCheck(Struct, frozen=True):
+    """A check, or a part of one, that a plan has turned off.
+
+    Attributes:
+        check: The name of the check or property, or "" if the setting applies to all checks of the
+            workload.
+        setting: The path of the responsible key in the plan.
+        part: What is not checked, as a noun phrase. It is "" if the whole check is off.
+    """
+
+    check: str
+    setting: str
+    part: str = ""
+
+    def __str__(self) -> str:
+        return f"{': '.join(filter(None, [self.check, self.part]))} ({self.setting})"
+
+
+class PlanSection(Options):
+    """Top-level keys that an optional package adds to plans, and what they mean to the harness.
+
+    The fields of a subclass are its keys. Every plan has one instance of each registered subclass,
+    so the module that defines it must be quick to import. No method may import a user's code.
+    """
+
+    # The component that each key selects in a mapping without a `name`.
+    IMPLIED_SYSTEMS: ClassVar[Mapping[str, str]] = {}
+    IMPLIED_WORKLOADS: ClassVar[Mapping[str, str]] = {}
+    # The keys whose values are long, and written by a program. Reports omit them.
+    GENERATED_KEYS: ClassVar[tuple[str, ...]] = ()
+
+    # Reading and writing. A `field` is a dotted path, such as ".workload.keys".
+
+    def complete(self, plan: Plan, tree: PlanNode) -> Plan:
+        """Return a newly parsed plan with the defaults that depend on its other keys."""
+        return plan
+
+    def check(self, plan: Plan, tree: PlanNode) -> Iterable[OptionError]:
+        """Return the conflicts between the keys of a newly parsed plan."""
+        return ()
+
+    def is_template(self, field: str) -> bool:
+        """Return whether a value may contain `{placeholders}`."""
+        return False
+
+    def may_hold_secret(self, plan: Plan, field: str) -> bool:
+        """Return whether a saved run can be checked without the secrets in a value."""
+        return False
+
+    def dump(self, *, compact: bool) -> dict[str, Any]:
+        """Return the keys to save in a plan file. If `compact`, defaults must be omitted."""
+        return dump_options(self)
+
+    def list_check_keys(self) -> Mapping[str, type[Options]]:
+        """Return the keys that list checks, with the struct of an entry, for the JSON Schema."""
+        return {}
+
+    # What the keys mean. See the properties of `Plan`.
+
+    def find_kind(self, plan: Plan) -> str | None:
+        """Return the plan's kind, unless this section has no effect on how it is run."""
+        return None
+
+    def needs_services(self, plan: Plan) -> bool:
+        """Return whether the plan addresses its system as a group of services."""
+        return False
+
+    def has_opaque_operations(self, plan: Plan) -> bool:
+        """Return whether the names of the operations mean nothing to the harness."""
+        return False
+
+    def reads_environment(self, plan: Plan) -> bool:
+        """Return whether a run may record environment variables that the plan does not name."""
+        return False
+
+    def list_checks(self) -> Iterable[str]:
+        """Return the names of the checks that this section declares."""
+        return ()
+
+    def find_disabled_checks(self, plan: Plan) -> Iterable[DisabledCheck]:
+        """Return the parts of this section's checks that the plan turns off."""
+        return ()
+
+
+PLAN_SECTIONS: ExtensionPoint[type[PlanSection]] = ExtensionPoint("PLAN_SECTIONS")
+SectionT = TypeVar("SectionT", bound=PlanSection)
+
+
+@cache
+def list_default_sections() -> tuple[PlanSection, ...]:
+    """Return each registered section, as a plan without its keys has it."""
+    return tuple(section() for section in PLAN_SECTIONS.values())
 
 
 class Plan(PlanDocument):
@@ -503,6 +556,7 @@ class Plan(PlanDocument):
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
         debug: A node, and the time at which to stop it for a debugger.
+        sections: The keys that optional packages define.
         is_smoke: Whether this is a smoke run; see apps/services/building/smoke.py.
     """
 
@@ -511,6 +565,19 @@ class Plan(PlanDocument):
     shell_variables: Mapping[str, str | None] = {}
     debug: tuple[str, Nanos] | None = None
     is_smoke: bool = False
+    sections: tuple[PlanSection, ...] = msgspec.field(default_factory=list_default_sections)
+
+    def get_section(self, cls: type[SectionT]) -> SectionT:
+        """Return the plan's section of a registered type."""
+        return next(section for section in self.sections if isinstance(section, cls))
+
+    def with_section(self, cls: type[PlanSection], **changes: Any) -> Plan:
+        """Return a copy of the plan with other values for some keys of one section."""
+        sections = tuple(
+            replace(section, **changes) if isinstance(section, cls) else section
+            for section in self.sections
+        )
+        return replace(self, sections=sections)
 
     def resolve_rate(self, workload_rate: float) -> float:
         """Return the operations per second at which the plan runs, or `UNLIMITED_RATE`.
@@ -528,50 +595,27 @@ class Plan(PlanDocument):
         return 5 * SECOND if self.recovery_time is None else self.recovery_time
 
     @property
-    def session(self) -> SessionSpec | None:
-        """The work that a sweep has assigned to this run, if any."""
-        return _decode_session(self.sweep_session) if self.sweep_session else None
+    def kind(self) -> str:
+        """The name under which the plan's builders are registered. The last section decides."""
+        kinds = (section.find_kind(self) for section in reversed(self.sections))
+        return next(filter(None, kinds), STANDARD_KIND)
 
     @property
-    def tracks_steps(self) -> bool:
-        """Whether the driver must observe the requests between services."""
-        return self.record_steps or any(fault.name == "step" for fault in self.nemesis)
+    def needs_services(self) -> bool:
+        """Whether the system must be a group of services, even if it is a single program."""
+        if self.workload.name == NO_WORKLOAD:
+            return True
+        return any(section.needs_services(self) for section in self.sections)
 
     @property
-    def has_user_class(self) -> bool:
-        """Whether the workload is a Python class."""
-        return is_user_class(self.workload.name)
+    def has_opaque_operations(self) -> bool:
+        """Whether the names of the operations mean nothing, so that `read` need not be a read."""
+        return any(section.has_opaque_operations(self) for section in self.sections)
 
     @property
-    def has_custom_operations(self) -> bool:
-        """Whether the user defines the operations, in YAML or in Python."""
-        return self.workload.name == OPERATIONS or self.has_user_class
-
-    @property
-    def has_command(self) -> bool:
-        """Whether the requests come from a command, which only a sweep can execute."""
-        return self.workload.name == COMMAND
-
-    @property
-    def has_scenario(self) -> bool:
-        """Whether a sweep can inject faults into single requests of the workload."""
-        return self.has_command or self.has_custom_operations
-
-    @property
-    def defines_operations_or_properties(self) -> bool:
-        """Whether the plan has operations or properties that the user wrote, in YAML or Python."""
-        return bool(self.properties) or OPERATIONS in self.workload.options or self.has_user_class
-
-    @property
-    def python_properties(self) -> dict[int, str]:
-        """The "module:function" of each entry of `properties` that has one, by its index."""
-        references = (str(entry.get("python")) for entry in self.properties)
-        return {index: name for index, name in enumerate(references) if is_import_path(name)}
-
-    @property
-    def property_names(self) -> set[str]:
-        """The names of the plan's properties, which are also the names of their checks."""
-        return {str(entry["name"]) for entry in self.properties if "name" in entry}
+    def declared_checks(self) -> set[str]:
+        """The names of the checks that the plan's sections declare."""
+        return {name for section in self.sections for name in section.list_checks()}
 
 
 def list_package_names(plan: Plan) -> tuple[str, ...]:
@@ -604,7 +648,9 @@ def format_hosts(hosts: str | tuple[str, ...]) -> str:
     return hosts if isinstance(hosts, str) else ", ".join(hosts)
 
 
-def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
+def dump_plan(
+    plan: Plan, command: str = "", *, compact: bool = False, for_display: bool = False
+) -> str:
     """Serialize a plan to YAML that loads back to an equal plan.
 
     Secrets keep their `${NAME}` variables; see `Plan.variables`.
@@ -613,6 +659,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         plan: The plan.
         command: The command that reproduces the run, for a comment at the top.
         compact: Omit the title, the description and all default values.
+        for_display: Omit the keys that are not meant for people. The plan may then be incomplete.
     """
     import yaml
 
@@ -625,14 +672,18 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         omitted += ["title", "description"]
     for key in omitted:
         document.pop(key, None)
+    for section in plan.sections:
+        document |= section.dump(compact=compact)
 
     header = f"# Run again with: {command}\n" if command else ""
     ops = document.pop("ops", None)
     document = _to_yaml_data(document, plan.variables)
+    generated_keys = [key for section in plan.sections for key in section.GENERATED_KEYS]
+    generated = {key: document.pop(key) for key in generated_keys if key in document}
     footer = ""
-    if session := document.pop("sweep_session", ""):  # It is too long for the Python emitter.
+    if generated and not for_display:  # They are too long for the Python emitter.
         fast_dumper = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
-        footer = yaml.dump({"sweep_session": str(session)}, Dumper=fast_dumper)
+        footer = yaml.dump(generated, Dumper=fast_dumper)
     if ops is not None:  # Last, and one per line.
         document["ops"] = [_FlowMapping(_to_yaml_data(op, {})) for op in ops]
 

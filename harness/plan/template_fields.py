@@ -6,14 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.plan.schema import Plan, list_implied_systems
 from weaklink.harness.plan.yaml_source import PlanNode, expand_in_template
 
-_REQUEST = "(get|put|post|patch|delete|json|form|text|headers|value_path|capture|sql|redis|run)"
-_REQUEST_FIELD = re.compile(
-    rf"\.workload\.(login|operations\.[^.]+)(\.\d+)?\.({_REQUEST}|expect)\b"
-    r"|\.workload\.(headers|command|environment)\."
-    rf"|\.properties\.\d+\.(always|eventually)(\.\d+)?\.{_REQUEST}\b"
-)
 _PROGRAM_FIELD = re.compile(
     r"(\.system|\.nemesis\.\d+\.to)(\.services\.[^.]+)?\."
     r"(command|files|environment|peer_format|join|post_start|backup|restore|healthcheck|role|dump"
@@ -22,30 +17,29 @@ _PROGRAM_FIELD = re.compile(
 )
 
 
-def protect_variables(tree: PlanNode, environ: Mapping[str, str], *, has_programs: bool) -> None:
+def protect_variables(plan: Plan, tree: PlanNode, environ: Mapping[str, str]) -> None:
     """Keep braces in the values of environment variables from being read as placeholders.
 
     This affects the plan fields that are templates, such as commands and requests.
 
     Args:
-        tree: The plan, with current key names. It is changed in place.
+        plan: The plan.
+        tree: The tree from which it was converted. It is changed in place.
         environ: The values with which its variables were expanded.
-        has_programs: Whether the system is a program or services. The options of other systems are
-            not templates.
     """
-    for node in _find_templates(tree, "", has_programs):
+    for node in _find_templates(tree, "", plan):
         protected = expand_in_template(node.source_text, environ)
         if restore_braces(protected) == node.value:
             node.value = protected
 
 
-def _find_templates(tree: PlanNode, field: str, has_programs: bool) -> Iterator[PlanNode]:
+def _find_templates(tree: PlanNode, field: str, plan: Plan) -> Iterator[PlanNode]:
     """Yield the plan values that use `${NAME}` in a field that allows `{placeholder}` syntax.
 
-    `field` is the dotted path of `tree`. `has_programs` adds the fields that start a program.
+    `field` is the dotted path of `tree`.
     """
     if tree.source_text:
-        if _REQUEST_FIELD.match(field) or (has_programs and _PROGRAM_FIELD.match(field)):
+        if _is_template(plan, field):
             yield tree
         return
     fault = tree.child("fault")
@@ -53,4 +47,11 @@ def _find_templates(tree: PlanNode, field: str, has_programs: bool) -> Iterator[
     if field.startswith(".nemesis") and fault and fault.value == "exec" and command:
         yield from (arg for _, arg in command.children() if arg.source_text)
     for key, child in tree.children():
-        yield from _find_templates(child, f"{field}.{key}", has_programs)
+        yield from _find_templates(child, f"{field}.{key}", plan)
+
+
+def _is_template(plan: Plan, field: str) -> bool:
+    runs_user_programs = plan.system.name in list_implied_systems().values()
+    if runs_user_programs and _PROGRAM_FIELD.match(field):
+        return True
+    return any(section.is_template(field) for section in plan.sections)

@@ -61,9 +61,8 @@ class PlanNode(Struct):
         value: A scalar, a list of nodes or a dict of nodes.
         location: Where the node was written. An entry of a mapping has the location of its key.
         source_text: The text of a scalar before its variables were expanded. Empty if it has none.
-        path: The path at which the user wrote the node. It does not change when keys are renamed.
-            None for a node that a rename rule created.
-        is_implicit: Whether this is a mapping that `--set a.b=1` created only to hold `b`.
+        path: The path at which the user wrote the node. It does not change when the node is moved.
+            None for a node that the user did not write.
         spelling: The text of a YAML scalar, such as "1.10" for the number 1.1.
     """
 
@@ -71,7 +70,6 @@ class PlanNode(Struct):
     location: SourceLocation
     source_text: str = ""
     path: OptionPath | None = None
-    is_implicit: bool = False
     spelling: str | None = None
 
     def children(self) -> list[tuple[str | int, PlanNode]]:
@@ -89,7 +87,7 @@ class PlanNode(Struct):
     def record_paths(self, path: OptionPath = ()) -> None:
         """Store in this node and its descendants the key path at which the user wrote each one.
 
-        Error messages use these paths even after deprecated keys are renamed.
+        Error messages use these paths even after the entries of a list are sorted or removed.
         """
         self.path = path
         for key, node in self.children():
@@ -98,8 +96,8 @@ class PlanNode(Struct):
     def locate_issue(self, path: OptionPath, message: str, code: OptionCode) -> ValidationIssue:
         """Build a validation issue with the file and line of the plan value at `path`.
 
-        `path` uses the current key names, but the issue shows the keys that the user wrote. Values
-        of environment variables in `message` are replaced with `${NAME}`.
+        The issue shows the path that the user wrote. Values of environment variables in `message`
+        are replaced with `${NAME}`.
         """
         node = self
         written_path = path
@@ -404,7 +402,7 @@ def _set_at_path(
         elif isinstance(node.value, dict):
             if is_last:
                 node.value[part] = new
-            implicit = PlanNode(None, location, path=tuple(parts[: i + 1]), is_implicit=True)
+            implicit = PlanNode(None, location, path=tuple(parts[: i + 1]))
             node = node.value.setdefault(part, implicit)
         else:
             return f"{'.'.join(parts[:i])} is {describe_value(node.value)}, not a mapping or a list"

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 
@@ -164,7 +165,11 @@ def _write_sequence(
     from weaklink.apps.services.report.sequence_plot import plot_item_sequence
     from weaklink.harness.store.node_logs import read_all_logs
 
-    entries = [entry for entry in plan.properties if entry.get("name") == check]
+    entries = [
+        entry
+        for entry in plan.get_section(ApplicationSection).properties
+        if entry.get("name") == check
+    ]
     result = results[check]
     sequence = None
     if has_item:

@@ -16,6 +16,7 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import get_session
 from weaklink.apps.services.report.sequence_format import ItemSequence
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
@@ -262,8 +263,8 @@ def write_failure_report(
         failures[check].verdict == Verdict.INVALID
     ):
         logs = [] if sequence and sequence.has_logs else drop_startup_lines(logs)
-    plan_text = dump_plan(replace(plan, sweep_session=""), compact=True)
-    if plan.sweep_session:
+    plan_text = dump_plan(plan, compact=True, for_display=True)
+    if get_session(plan):
         plan_text += "# The case and its references are in plan.yaml.\n"
 
     report = FailureReport(
@@ -309,7 +310,7 @@ def write_failure_report(
         replay=replay,
         sequence=sequence,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
-        sweep_case=_describe_sweep_case(plan, history) if plan.sweep_session else "",
+        sweep_case=_describe_sweep_case(plan, history) if get_session(plan) else "",
     )
     return _save_report(run_dir, report)
 

@@ -13,6 +13,7 @@ from threading import Thread
 
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import get_session, has_command
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
@@ -146,7 +147,7 @@ class RunSaver:
 
 
 def _has_failed_command(plan: Plan, outcome: RunResult) -> bool:
-    if not plan.has_command:
+    if not has_command(plan):
         return False
     from weaklink.apps.sweep.observations import has_failed_script
 
@@ -159,7 +160,7 @@ def _should_plot(plan: Plan, options: RunOptions, outcome: RunResult) -> bool:
         return True
     if os.environ.get("WEAKLINK_PLOT") == "no":
         return False
-    if plan.sweep_session:  # Its latencies and rates mean nothing.
+    if get_session(plan):  # Its latencies and rates mean nothing.
         return any(check.anomalies for check in outcome.results.values())
     return options.is_single_run or outcome.has_anomaly or not plan.driver.deterministic
 

@@ -18,6 +18,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import get_session
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError, WeaklinkError
@@ -650,7 +651,7 @@ def _execute_task(
                 retention=Retention.NONE if task.is_screening else retention,
                 known_failures=task.known_signatures,
                 accepted_failures=task.accepted_failures,
-                replay_failure=not task.plan.sweep_session,
+                replay_failure=not get_session(task.plan),
                 is_cancelable=task.is_cancelable,
             ),
         )

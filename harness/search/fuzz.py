@@ -182,7 +182,7 @@ def _record_application_steps(
     recordings = {
         plan.name: replace(make_recording_plan(plan), seed=0)
         for plan in plans
-        if plan.has_custom_operations and not _has_elections(ResolvedPlan(plan).system)
+        if plan.has_opaque_operations and not _has_elections(ResolvedPlan(plan).system)
     }
     if not recordings:
         return {}, []

@@ -574,7 +574,7 @@ def _estimate_op_priors(run: FailingRun) -> list[float]:
     ops = run.plan.ops or ()
     counterexample = _find_counterexample_ops(run)
     keys = [ops[i].key for i in counterexample]
-    reads = () if run.plan.has_custom_operations else READ_OPS
+    reads = () if run.plan.has_opaque_operations else READ_OPS
     weights = [(5 if op.key in keys else 1) * (1 if op.f in reads else 3) for op in ops]
     return [
         0.9 if i in counterexample else prior

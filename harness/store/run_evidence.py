@@ -9,7 +9,7 @@ from msgspec import Struct
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.plan.disabled_checks import DisabledCheck
+from weaklink.harness.plan.schema import DisabledCheck
 
 
 class FaultCount(Struct, frozen=True):

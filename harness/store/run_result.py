@@ -202,7 +202,7 @@ def compare_all_with_expected(
     return {
         name: replace(
             compare_with_expected(name, apply_gaps(result, plan.accept_gaps), plan.expect),
-            is_property=name in plan.property_names or "failed_queries" in result.data,
+            is_property=name in plan.declared_checks or "failed_queries" in result.data,
             is_disabled=name in disabled and result.verdict == Verdict.VALID,
         )
         for name, result in results.items()

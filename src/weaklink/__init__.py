@@ -43,8 +43,7 @@ _HOMES = {
     "checker.zookeeper": "ZooKeeperChecker",
     "harness.api": "run start",
     "harness.base.durations": "SECOND parse_duration",
-    "harness.base.errors": "FaultError InfrastructureError InvariantViolationError"
-    " PlanDeprecationWarning",
+    "harness.base.errors": "FaultError InfrastructureError InvariantViolationError",
     "harness.base.options": "Duration OptionError Options",
     "harness.client.coroutine": "CoroutineClient SendAndWait Sleep",
     "harness.cluster.public": "Cluster",

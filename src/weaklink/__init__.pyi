@@ -60,7 +60,6 @@ from weaklink.harness.base.errors import (
     FaultError as FaultError,
     InfrastructureError as InfrastructureError,
     InvariantViolationError as InvariantViolationError,
-    PlanDeprecationWarning as PlanDeprecationWarning,
 )
 from weaklink.harness.base.options import (
     Duration as Duration,

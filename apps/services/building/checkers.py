@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from weaklink.apps.plan_sections import OPERATIONS, ApplicationSection, get_session, has_user_class
 from weaklink.apps.services.checkers.evidence import DeclaredOperation, EvidenceChecker
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.checkers.properties import PropertyChecker
@@ -12,7 +13,7 @@ from weaklink.checker.run.corruption import CorruptionChecker
 from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
 from weaklink.harness.client.read_ops import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.contracts.checker import Checker, Verdict
-from weaklink.harness.plan.schema import OPERATIONS, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.building.plan_builder import CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
@@ -25,7 +26,7 @@ def build_evidence_checker(built: CheckablePlan) -> Checker:
         list_declared_operations(built, built.operation_names),
         plan.thresholds,
         built.nodes,
-        is_python=plan.has_user_class,
+        is_python=has_user_class(plan),
         has_checks=bool(built.properties) or _names_any_check(plan),
     )
 
@@ -47,8 +48,8 @@ def build_assertion_checker(built: CheckablePlan, *, allows_outage: bool) -> Che
         live_clients=0 if plan.driver.deterministic else plan.concurrency,
         placement=ClientPlacement(built.nodes, plan.concurrency),
         allows_outage=allows_outage,
-        is_scenario=bool(plan.sweep_session),
-        is_python=plan.has_user_class,
+        is_scenario=bool(get_session(plan)),
+        is_python=has_user_class(plan),
     )
 
 
@@ -63,7 +64,7 @@ def build_property_checkers(built: CheckablePlan) -> dict[str, Checker]:
             plan.recovery_time,
             is_live=is_live,
             has_own_user=bool(login and login.expressions),
-            has_long_watch=not is_live and plan.settle is None,
+            has_long_watch=not is_live and plan.get_section(ApplicationSection).settle is None,
             has_lasting_faults=has_lasting_faults(plan),
         )
         for prop in built.properties
@@ -79,7 +80,7 @@ def list_declared_operations(
     describes those. Otherwise it describes `names`, the operations of a built-in workload.
     """
     plan = built.plan
-    if plan.has_user_class:
+    if has_user_class(plan):
         operations = built.python.operations if built.python else ()
         return {
             operation.name: DeclaredOperation(

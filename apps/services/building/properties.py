@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import ApplicationSection, get_session, has_python_code
 from weaklink.apps.services.building.python_code import import_python_code
 from weaklink.apps.services.properties.language_limits import add_python_hint, reject_expressions
 from weaklink.apps.services.properties.syntax import Property, QueryProperty, parse_properties
@@ -49,14 +50,16 @@ def build_properties(resolved: ResolvedPlan, errors: list[OptionError]) -> list[
     properties = [
         apply_default_periods(
             prop,
-            plan.settle,
+            plan.get_section(ApplicationSection).settle,
             is_simulated=plan.driver == DriverMode.SIM,
-            has_faults=bool(plan.nemesis or plan.sweep_session),
+            has_faults=bool(plan.nemesis or get_session(plan)),
             has_lasting_faults=has_lasting_faults(plan),
         )
         for prop in by_name.values()
     ]
-    if plan.session and not plan.session.case:  # Such a run has already watched the idle system.
+    if (
+        session := get_session(plan)
+    ) and not session.case:  # Such a run has already watched the idle system.
         return [replace(prop, settle=0) for prop in properties]
     return properties
 
@@ -70,7 +73,10 @@ def _parse_yaml_properties(resolved: ResolvedPlan, errors: list[OptionError]) ->
         login = parse_login(plan.workload.options)
 
     parse = partial(
-        parse_properties, plan.properties, operations, has_login=has_login(plan.workload.options)
+        parse_properties,
+        plan.get_section(ApplicationSection).properties,
+        operations,
+        has_login=has_login(plan.workload.options),
     )
     properties = try_build(errors, ("properties",), parse) or ()
     system = resolved.unbound_system
@@ -109,7 +115,9 @@ def _check_expressions(
     written = plan.workload.options["operations"]
     rejected = [
         *reject_expressions(("workload", "operations"), written, operations),
-        *reject_expressions(("properties",), list(plan.properties), operations),
+        *reject_expressions(
+            ("properties",), list(plan.get_section(ApplicationSection).properties), operations
+        ),
     ]
     paths = {error.path for error in rejected}  # Other errors there are only consequences.
     errors[:] = [error for error in errors if error.path not in paths] + rejected
@@ -120,9 +128,11 @@ def find_max_polling_time(plan: Plan) -> Nanos:
     properties: list[Property] = []
     with suppress(OptionErrors):  # The run reports them.
         properties = parse_properties(
-            plan.properties, None, has_login=has_login(plan.workload.options)
+            plan.get_section(ApplicationSection).properties,
+            None,
+            has_login=has_login(plan.workload.options),
         )
-        if plan.has_user_class or plan.python_properties:
+        if has_python_code(plan):
             declarations, _ = import_python_code(plan)
             properties += declarations.properties
     return max(map(max_polling_time, properties), default=0)

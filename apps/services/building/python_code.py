@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import ApplicationSection, find_python_properties, has_user_class
 from weaklink.apps.services.properties.python_declarations import (
     PythonDeclarations,
     PythonOperation,
@@ -23,7 +24,9 @@ def import_operations(plan: Plan) -> Sequence[PythonOperation]:
     """Import a plan's `User` class, and return its operations. Raise OptionErrors on failure."""
     from weaklink.apps.services.workload.users import loader
 
-    user_class, _ = loader.load_user_class(plan.workload.name, plan.python_path)
+    user_class, _ = loader.load_user_class(
+        plan.workload.name, plan.get_section(ApplicationSection).python_path
+    )
     return loader.describe_operations(user_class)
 
 
@@ -39,26 +42,41 @@ def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:
     code = UserCode(seed=plan.seed)
     errors = list[OptionError]()
     properties: list[PythonProperty] = []
-    if plan.has_user_class:
+    if has_user_class(plan):
         with collect_errors(errors, "workload"):
-            user_class, module = loader.load_user_class(plan.workload.name, plan.python_path)
+            user_class, module = loader.load_user_class(
+                plan.workload.name, plan.get_section(ApplicationSection).python_path
+            )
             operations = loader.describe_operations(user_class)
             code = replace(code, user_class=user_class, operations=operations)
             module_name = plan.workload.name.partition(":")[0]
             properties += loader.describe_module_properties(module, module_name)
-    for index, reference in plan.python_properties.items():
+    for index, reference in find_python_properties(plan).items():
         with collect_errors(errors, "properties", index, "python"):
-            function = loader.load_property_function(reference, plan.python_path)
+            function = loader.load_property_function(
+                reference, plan.get_section(ApplicationSection).python_path
+            )
             prop = loader.describe_property(function, reference)
             properties = [other for other in properties if other.function != reference]
-            properties.append(replace(prop, name=str(plan.properties[index].get("name"))))
+            properties.append(
+                replace(
+                    prop,
+                    name=str(plan.get_section(ApplicationSection).properties[index].get("name")),
+                )
+            )
     raise_errors(errors)
     functions: dict[str, Callable[..., Any]] = {}
-    in_yaml = {entry.get("name") for entry in plan.properties if "python" not in entry}
+    in_yaml = {
+        entry.get("name")
+        for entry in plan.get_section(ApplicationSection).properties
+        if "python" not in entry
+    }
     for prop in properties:
         if prop.name in functions or prop.name in in_yaml:
             message = f"{prop.function}: another property has the name {prop.name!r}"
             raise OptionError(("workload",), message, OptionCode.DUPLICATE_KEY)
-        functions[prop.name] = loader.load_property_function(prop.function, plan.python_path)
+        functions[prop.name] = loader.load_property_function(
+            prop.function, plan.get_section(ApplicationSection).python_path
+        )
     declarations = PythonDeclarations(code.operations, tuple(properties))
     return declarations, replace(code, functions=functions)

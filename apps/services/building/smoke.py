@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import has_custom_operations
 from weaklink.apps.services.building.checkers import list_declared_operations
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
@@ -309,7 +310,7 @@ def _apply_checkers(
     evaluated = {step.name for step in steps if step.kind == "property"}
     properties = [prop.name for prop in built.properties if prop.name not in evaluated]
     checks = list(built.workload.checkers)
-    if built.plan.has_custom_operations:
+    if has_custom_operations(built.plan):
         checks = [OperationAssertionChecker.name, EVIDENCE_CHECK]
     checkers = build_checkers(built, reports_state=False)
     selected = {name: checkers[name] for name in (*checks, *properties) if name in checkers}
@@ -319,7 +320,9 @@ def _apply_checkers(
     questions = [
         (name, finding)
         for name, result in results.items()
-        if name in checks and result.verdict == Verdict.UNKNOWN and built.plan.has_custom_operations
+        if name in checks
+        and result.verdict == Verdict.UNKNOWN
+        and has_custom_operations(built.plan)
         for finding in result.findings
         if finding.code != FindingCode.TOO_FEW_OPERATIONS
     ]

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
+from weaklink.apps.plan_sections import is_user_class
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.services.workload.login import LoginStep
@@ -18,7 +19,6 @@ from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.application import ClientProvider, RunClock
 from weaklink.harness.contracts.external_system import NodeAddresses, ObservationCallback
-from weaklink.harness.contracts.system import is_user_class
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import PythonRuntime, UserCode

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from weaklink.apps.plan_sections import COMMAND
 from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import COMMAND
 
 
 def build_command_workload(

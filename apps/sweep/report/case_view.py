@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from weaklink.apps.plan_sections import get_session
 from weaklink.apps.sweep.effects.records import (
     Deviation,
     Difference,
@@ -149,7 +150,7 @@ def format_watch(duration: Nanos) -> str:
 
 def find_only_case(plan: Plan, history: History) -> CaseRecord | None:
     """Return the case of a run that a sweep has planned, or None for any other run."""
-    if not (plan.session and plan.session.request):
+    if not ((session := get_session(plan)) and session.request):
         return None
     return find_case_record(find_scenario_records(history.ops))
 

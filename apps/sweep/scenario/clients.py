@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, SupportsContainers
+from weaklink.apps.plan_sections import has_command
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.workload.assembly import ApplicationWorkload
 from weaklink.apps.services.workload.sampler import SampledOperation
@@ -40,7 +41,7 @@ async def open_scenario(
     cluster = environment.cluster
     application = config.application
     assert isinstance(cluster, ApplicationCluster) and isinstance(application, ApplicationWorkload)
-    if built_plan.has_command:
+    if has_command(built_plan):
         options = select_options(CommandOptions, built_plan.workload.options)
         if options.command[0] == INTERACTIVE_COMMAND:
             return InteractiveScenario(options, cluster)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.certificates import add_trust_variables
+from weaklink.apps.plan_sections import COMMAND
 from weaklink.apps.services.stubs.calls import CA_FILE
 from weaklink.apps.services.stubs.options import CA_FILE_PLACEHOLDER
 from weaklink.apps.sweep.scenario.command_engine import EXPLANATION, EngineBlocker
@@ -37,7 +38,6 @@ from weaklink.harness.drivers.live.hosts.child_env import (
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import LocalHost
 from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
-from weaklink.harness.plan.schema import COMMAND
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20

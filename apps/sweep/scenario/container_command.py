@@ -17,6 +17,7 @@ from weaklink.apps.compose.containers import nft_rules
 from weaklink.apps.compose.containers.hosts import ContainerHosts
 from weaklink.apps.compose.containers.processes import ContainerProcess
 from weaklink.apps.compose.containers.project import EngineProject
+from weaklink.apps.plan_sections import COMMAND
 from weaklink.apps.sweep.scenario.command import LOG_FILE, CommandExecution, CommandOutput
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
@@ -28,7 +29,6 @@ from weaklink.harness.drivers.live.hosts.host import RUNNING, STOPPED
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import COMMAND
 
 
 class ContainerCommandScenario:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.step_fault import StepNemesis
+from weaklink.apps.plan_sections import SweepSection, get_session, has_command
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.apps.sweep.scenario.cases import CaseRunner
@@ -39,7 +40,7 @@ from weaklink.harness.plan.schema import Plan
 
 def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) -> DriverConfig:
     """Return a configuration that runs the plan's `sweep_session` in place of its workload."""
-    spec = plan.session
+    spec = get_session(plan)
     assert spec is not None
     actions: set[type] = {KillNode, StartNode} if spec.control else set()
     for fault in spec.faults:
@@ -47,7 +48,7 @@ def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) ->
     return replace(
         config,
         nemesis=copy_with(config.nemesis, required_actions=frozenset(actions)),
-        monitors_bypasses=plan.has_command and not spec.request,  # A workload has another run.
+        monitors_bypasses=has_command(plan) and not spec.request,  # A workload has another run.
         checkpoint_store=Path(spec.checkpoint_store) if spec.checkpoint_store else None,
         restored_checkpoint=spec.checkpoint,
         session=partial(_run_session, plan, python, time.monotonic_ns()),
@@ -62,7 +63,7 @@ async def _run_session(
     environment: LiveEnvironment,
     record: Callable[[Op], None],
 ) -> None:
-    spec = plan.session
+    spec = get_session(plan)
     is_simulated = config.hosts == SimulatedHosts.kind
     assert spec is not None
     periods = choose_periods(plan, config.properties, is_simulated=is_simulated)
@@ -72,9 +73,9 @@ async def _run_session(
 
     async with AsyncExitStack() as cleanup:
         cluster = environment.cluster
-        rules = IgnoreRules(plan.observe.ignore)
+        rules = IgnoreRules(plan.get_section(SweepSection).observe.ignore)
         assert isinstance(cluster, ApplicationCluster)
-        inventory = find_stores(cluster, plan.observe.redis, rules)
+        inventory = find_stores(cluster, plan.get_section(SweepSection).observe.redis, rules)
         observer = StoreObserver(inventory, rules, spec.facts.started_s if spec.checkpoint else 0)
         cleanup.push_async_callback(observer.close)
 
@@ -89,13 +90,13 @@ async def _run_session(
             watcher.poller = None
 
         if spec.request:
-            runner = CaseRunner(watcher, spec, periods, record, is_command=plan.has_command)
+            runner = CaseRunner(watcher, spec, periods, record, is_command=has_command(plan))
             record(encode_scenario_record(await runner.run()))
             await watcher.conclude_properties()
             return
 
         monitor = UncomparedDataMonitor(cluster.hosts, inventory, rules)
-        recorder = ScenarioRecorder(watcher, spec, periods, is_command=plan.has_command)
+        recorder = ScenarioRecorder(watcher, spec, periods, is_command=has_command(plan))
         try:
             recording = await recorder.run(monitor, rules)
         except StoreUnavailableError as error:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE_AFTER_FAULTS
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -51,7 +52,9 @@ def choose_periods(
     settle = max((prop.settle for prop in properties if prop.sets_settle), default=default.settle)
     return WatchPeriods(
         default.window,
-        settle if plan.settle is None else plan.settle,
+        settle
+        if plan.get_section(ApplicationSection).settle is None
+        else plan.get_section(ApplicationSection).settle,
         max(declared, default=default.effect_timeout),
         default.recovery if plan.recovery_time is None else plan.recovery_time,
     )

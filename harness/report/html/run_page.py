@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 from markupsafe import Markup
 from msgspec import Struct
-from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import get_session
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.server_settings import DatabaseSettings
@@ -108,7 +108,7 @@ def write_run_page(
         "description": plan.description.strip(),
         "seed": plan.seed,
         "driver": str(system.driver),
-        "plan": dump_plan(replace(plan, sweep_session=""), compact=True),
+        "plan": dump_plan(plan, compact=True, for_display=True),
         "summary": verdict,
         "failure": failure,
         "shrink_link": _format_shrink_link(run_dir, failure.shrinking if failure else None),
@@ -116,7 +116,7 @@ def write_run_page(
         "seeded_bugs": list(map(sanitize_line, describe_seeded_bugs(plan, system, outcomes))),
         "facts": [*_list_run_facts(plan, system, history), ("took", f"{duration_s:.1f} s")],
         "command": command,
-        "case_views": _build_case_views(plan, history) if plan.sweep_session else (),
+        "case_views": _build_case_views(plan, history) if get_session(plan) else (),
         "sequence_plot": SEQUENCE_PLOT_FILE if (run_dir / SEQUENCE_PLOT_FILE).exists() else "",
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
         "checks": build_verdict_rows(outcomes),
@@ -271,7 +271,9 @@ def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tu
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
     size = system.size_description or pluralize(plan.nodes, "node")
     faults = (
-        ["step"] if plan.session and plan.session.faults else [fault.name for fault in plan.nemesis]
+        ["step"]
+        if (session := get_session(plan)) and session.faults
+        else [fault.name for fault in plan.nemesis]
     )
     return [
         ("plan", plan.name),

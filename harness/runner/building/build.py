@@ -20,6 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import StepFault
+from weaklink.apps.plan_sections import get_session, has_command, tracks_steps
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, format_path
 from weaklink.harness.contracts.checker import Checker, OnlineChecker
@@ -33,7 +34,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import parse_triggers
 from weaklink.harness.plan.env_files import check_program_files
-from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
+from weaklink.harness.plan.parser import ParsedPlan, PlanDraft, PlanSource
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.building.ambiguities import warn_about_ambiguities
@@ -80,7 +81,7 @@ class RunnableTest(Struct, frozen=True):
 def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> Plan:
     """Read and validate a plan, without importing anything that it names.
 
-    Each deprecated key gives a PlanDeprecationWarning, and each ambiguous value a PlanWarning.
+    Each ambiguous value gives a PlanWarning.
 
     Args:
         source: A YAML file, or a mapping with the same content.
@@ -89,40 +90,28 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
     Raises:
         PlanError: With every problem, each with its line and its path.
     """
-    parsed = parse_plan(source, overrides).warn()
-    plan = _build_parsed(parsed, imports_plugins=False).plan
+    parsed = PlanDraft(source, overrides).parse()
+    plan = validate_parsed(parsed, imports_plugins=False).plan
     warn_about_ambiguities(plan, parsed.tree)
     return plan
 
 
 def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
     """Load a plan like `load_plan`, and also import and build its components for a run."""
-    parsed = parse_plan(source, overrides).warn()
+    parsed = PlanDraft(source, overrides).parse()
     built = _build_for_run(parsed)
     warn_about_ambiguities(built.plan, parsed.tree)
     return built
 
 
-def validate_for_sweep(parsed: ParsedPlan) -> Plan:
-    """Validate a plan, whose workload may be a command, and import what it names."""
-    if parsed.plan is None:
-        hint = "; to send the requests with a command, add `-- COMMAND` to the arguments"
-        parsed.issues[:] = [
-            issue._replace(message=issue.message + hint) if issue.path == "workload" else issue
-            for issue in parsed.issues
-        ]
-    return _build_parsed(parsed, imports_plugins=True).plan
-
-
-def load_system(
-    source: PlanSource, overrides: Sequence[str] = (), *, derived_text: str = ""
-) -> tuple[Plan, System]:
+def load_system(draft: PlanDraft) -> tuple[Plan, System]:
     """Load the system of a plan, which need not have a workload, and import what it names.
 
     Raises:
         PlanError: If the system is invalid, or a test could not connect to it.
     """
-    parsed = parse_plan(source, overrides, system_only=True, derived_text=derived_text).warn()
+    draft.keep_only_system()
+    parsed = draft.parse()
     plan = parsed.plan or parsed.require_valid()
     resolved = ResolvedPlan(plan, system_only=True)
     system = resolved.valid_system
@@ -146,12 +135,12 @@ def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -
 
     The user did not write a saved plan, so there is nothing to update.
     """
-    return _build_for_run(parse_plan(path, overrides))
+    return _build_for_run(PlanDraft(path, overrides).parse())
 
 
 def _build_for_run(parsed: ParsedPlan) -> BuiltPlan:
-    built = _build_parsed(parsed, imports_plugins=True).to_built_plan()
-    if built.plan.has_command and not built.plan.sweep_session:
+    built = validate_parsed(parsed, imports_plugins=True).to_built_plan()
+    if has_command(built.plan) and not get_session(built.plan):
         message = (
             f"only a sweep executes a command: use `weaklink sweep {built.plan.path or 'PLAN'}`"
         )
@@ -159,7 +148,7 @@ def _build_for_run(parsed: ParsedPlan) -> BuiltPlan:
     return built
 
 
-def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
+def validate_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
     builder = PlanBuilder(
         ResolvedPlan(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
     )
@@ -251,7 +240,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         hosts=plan.hosts,
         properties=built.properties,
         application=built.application,
-        command_directory=os.path.realpath(cwd) if plan.has_command else "",
+        command_directory=os.path.realpath(cwd) if has_command(plan) else "",
         reconfigure=partial(build_upgraded_system, built.spec),
         upgrades=[
             (node, fault.options["to"])
@@ -267,10 +256,10 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         is_smoke=plan.is_smoke,
         recovery_time=plan.final_read_delay,
         may_destroy_data=built.may_destroy_data,
-        records_steps=plan.tracks_steps,
+        records_steps=tracks_steps(plan),
         step_faults=_list_step_faults(built),
     )
-    if not plan.sweep_session:
+    if not get_session(plan):
         return config
     from weaklink.apps.services.properties.python_declarations import PythonDeclarations
     from weaklink.apps.sweep.scenario.session import add_session

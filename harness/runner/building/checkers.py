@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from weaklink.apps.plan_sections import get_session, has_command, has_user_class
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
@@ -40,14 +41,14 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     if "availability" not in checkers:  # A workload may bring a different one.
         checkers["availability"] = _build_availability_checker(built)
 
-    names = plan.checkers if plan.has_command else ("stats", *plan.checkers)
+    names = plan.checkers if has_command(plan) else ("stats", *plan.checkers)
     for name in names:
         if is_import_path(name):
             checkers[short_name(name)] = built.custom_checkers[name]
         else:
             checkers.setdefault(name, import_object(REGISTRY[name])())
 
-    if session := plan.session:
+    if session := get_session(plan):
         from weaklink.apps.sweep.effects.checker import EffectChecker
 
         del checkers["availability"]  # Probes take its place.
@@ -62,7 +63,7 @@ def _build_workload_checkers(built: CheckablePlan) -> dict[str, Checker]:
     """Return the workload's checkers, wrapped so that too few operations give no valid verdict."""
     plan = built.plan
     workload = built.workload
-    if not workload.checkers and not plan.sweep_session:
+    if not workload.checkers and not get_session(plan):
         from weaklink.apps.services.building.checkers import build_evidence_checker
 
         return {EVIDENCE_CHECK: build_evidence_checker(built)}
@@ -83,14 +84,14 @@ def _build_application_checkers(built: CheckablePlan) -> dict[str, Checker]:
     """Return the checkers that only programs and databases can need."""
     plan = built.plan
     corrupts_files = any(fault.name == CORRUPT_FILE for fault in plan.nemesis)
-    if not (corrupts_files or plan.has_custom_operations or built.properties):
+    if not (corrupts_files or plan.has_opaque_operations or built.properties):
         return {}
     from weaklink.apps.services.building import checkers as application
 
     checkers = {}
     if corrupts_files:
         checkers["corruption"] = application.build_corruption_checker(built)
-    if plan.has_custom_operations:
+    if plan.has_opaque_operations:
         checkers["operation-assertions"] = application.build_assertion_checker(
             built, allows_outage=_allows_outage(plan)
         )
@@ -106,9 +107,9 @@ def _build_availability_checker(built: CheckablePlan) -> Checker:
         placement=ClientPlacement(built.nodes, plan.concurrency),
         allow_late_recovery=plan.recovery_time is None,
         has_lasting_faults=has_lasting_faults(plan),
-        may_end_early=plan.ops is not None and not plan.has_custom_operations,
-        has_custom_operations=plan.has_custom_operations,
-        is_python=plan.has_user_class,
+        may_end_early=plan.ops is not None and not plan.has_opaque_operations,
+        has_custom_operations=plan.has_opaque_operations,
+        is_python=has_user_class(plan),
     )
 
 

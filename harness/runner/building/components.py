@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeGuard, cast
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import has_user_class
 from weaklink.harness.base.errors import UserError, format_user_code_location, suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
@@ -246,7 +247,7 @@ def system_spec(
             )
         }
     workload_options = plan.workload.options if get_system_traits(system.name).has_services else {}
-    if plan.has_user_class:
+    if has_user_class(plan):
         workload_options = {**workload_options, "name": plan.workload.name}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
 
@@ -321,7 +322,7 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
 
     `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
     """
-    if plan.has_user_class:
+    if has_user_class(plan):
         from weaklink.apps.services.building.python_code import import_operations
 
         return build_python_workload(plan, import_operations(plan))

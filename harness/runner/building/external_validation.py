@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Protocol, runtime_checkable
 
 from weaklink.apps.intercept.steps import DISK
+from weaklink.apps.plan_sections import has_command, tracks_steps
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
@@ -31,7 +32,7 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
     """Yield an error for each driver or fault that an external program or database cannot use."""
     if isinstance(system, SupportsDriverCheck):
         yield from system.check_driver(plan)
-    elif plan.has_command and plan.driver.deterministic:
+    elif has_command(plan) and plan.driver.deterministic:
         message = "a command cannot be simulated: use `driver: live`, which is its default"
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     elif plan.driver.deterministic and (message := _explain_no_simulation(plan, system)):
@@ -45,7 +46,7 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
     if stubs and not isinstance(plan.hosts, str):
         message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
-    if plan.tracks_steps:
+    if tracks_steps(plan):
         yield from _check_steps(plan, system)
     yield from _check_faults(plan, system)
 

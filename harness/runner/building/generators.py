@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain, count
 from typing import Any
 
+from weaklink.apps.plan_sections import tracks_steps
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
 from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
@@ -80,7 +81,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         needs_started_system = runs_processes or plan.max_outage is not None
         # Listed operations have fixed times, so the faults between them must keep theirs.
         # A step may be reached before the first response.
-        awaits_startup = needs_started_system and plan.ops is None and not plan.tracks_steps
+        awaits_startup = needs_started_system and plan.ops is None and not tracks_steps(plan)
         # Simulated runs must stay short, and their final reads examine the nodes and keys.
         is_brief = not runs_processes and final_reads is not None
         depth = SampleDepth.OPERATIONS if is_brief else _choose_sample_depth(plan)
@@ -93,7 +94,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
         )
         healing = []
-    elif runs_processes and plan.ops is None and not plan.has_custom_operations:
+    elif runs_processes and plan.ops is None and not plan.has_opaque_operations:
         # Without a fault, nothing excuses the errors of custom operations, so they need no wait.
         extensible = extensible_time_limit(
             plan.time_limit,
@@ -123,19 +124,19 @@ def _pin_clients(built: BuiltPlan, main: Any) -> Any:
     reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
     if built.python:
         reads |= {operation.name for operation in built.python.operations if operation.read_only}
-    is_read_op = (lambda op: op.f in reads) if plan.has_custom_operations else is_read
+    is_read_op = (lambda op: op.f in reads) if plan.has_opaque_operations else is_read
     readers = range(first_reader, first_writer)
     writers = range(first_writer, plan.concurrency)
     return gen.with_pinned_clients(main, readers, writers, built.nodes, is_read_op)
 
 
 def _choose_sample_depth(plan: Plan) -> SampleDepth:
-    if not plan.has_custom_operations:
+    if not plan.has_opaque_operations:
         return SampleDepth.NODES
     if has_connection_errors(plan):  # A pool may use a broken connection only now and then.
         return SampleDepth.AFTER_LIMIT
     # The many cases of a sweep must stay short unless something is suspicious.
-    return SampleDepth.SUSPECTS if plan.tracks_steps else SampleDepth.FULL
+    return SampleDepth.SUSPECTS if tracks_steps(plan) else SampleDepth.FULL
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:

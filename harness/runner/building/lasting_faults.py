@@ -11,11 +11,12 @@ from typing import Any
 from msgspec.structs import asdict
 
 from weaklink.apps.intercept.steps import StepEffect
+from weaklink.apps.plan_sections import get_session
 from weaklink.harness.plan.schema import Plan
 
 
 def _list_step_faults(plan: Plan) -> list[Mapping[str, Any]]:
-    swept = session.faults if (session := plan.session) else []
+    swept = session.faults if (session := get_session(plan)) else []
     planned = [fault.options for fault in plan.nemesis if fault.name == "step"]
     return [*planned, *map(asdict, swept)]
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.apps.plan_sections import defines_operations_or_properties
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
@@ -130,7 +131,7 @@ class PlanBuilder:
         if self._workload:
             self._errors += validation.check_workload(plan, self._workload, self.system)
         self._build_faults(self._resolved.unbound_system)
-        if plan.defines_operations_or_properties or self._resolved.python:
+        if defines_operations_or_properties(plan) or self._resolved.python:
             from weaklink.apps.services.building.properties import build_properties
 
             self._properties = build_properties(self._resolved, self._errors)

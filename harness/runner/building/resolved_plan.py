@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec.structs import replace
 
 from weaklink import systems, workloads
+from weaklink.apps.plan_sections import has_command, has_python_code, has_user_class
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.options import (
     OptionCode,
@@ -189,11 +190,11 @@ class ResolvedPlan:
         if self.traits.has_services:
             return self._build_services()
         self.nodes = node_names(self.plan.nodes, first=self.traits.first_node_number)
-        if self.plan.has_user_class or self.plan.has_command:
-            subject = "a command" if self.plan.has_command else "a `User` class"
+        if has_user_class(self.plan) or has_command(self.plan):
+            subject = "a command" if has_command(self.plan) else "a `User` class"
             message = f"{subject} needs a system that is a program, a database or services"
             self.errors.append(OptionError(("workload",), message, OptionCode.UNSUPPORTED))
-        if not self.plan.has_command:
+        if not has_command(self.plan):
             self._build_workload()
         return self._build_system()
 
@@ -218,7 +219,7 @@ class ResolvedPlan:
     def _import_python_code(self) -> UserCode | None:
         """Import the plan's `User` class and Python properties, if that is allowed."""
         plan = self.plan
-        if not (self.imports_plugins and (plan.has_user_class or plan.python_properties)):
+        if not (self.imports_plugins and has_python_code(plan)):
             return None
         from weaklink.apps.services.building.python_code import import_python_code
 
@@ -229,7 +230,7 @@ class ResolvedPlan:
         return code
 
     def _build_workload(self) -> None:
-        if self.plan.has_user_class:
+        if has_user_class(self.plan):
             build_python = components.build_python_workload
             operations = self.python.operations if self.python else ()
             workload = try_build(self.errors, ("workload",), build_python, self.plan, operations)

@@ -1,8 +1,7 @@
 """Derive the system that runs from the `system` that a plan describes.
 
 The two differ in two ways. `logs` sections say how a run is checked, so they are not passed to the
-system. A single program or database runs as one service if the plan has properties or custom
-operations, because only `services` can execute those requests.
+system. A single program or database runs as one service if the plan `needs_services`.
 """
 
 from __future__ import annotations
@@ -31,15 +30,12 @@ from weaklink.systems import EXTERNAL_SYSTEMS, SystemTraits, get_system_traits
 
 
 def runs_as_service(plan: Plan) -> bool:
-    """Return whether a plan's single program or database must be wrapped in a `services` system.
-
-    Only services support properties, custom operations and commands.
-    """
+    """Return whether a plan's single program or database must be wrapped in `services`."""
     is_single = (
         plan.system.name in EXTERNAL_SYSTEMS
         and not get_system_traits(plan.system.name).has_services
     )
-    return is_single and bool(plan.properties or plan.has_custom_operations or plan.has_command)
+    return is_single and plan.needs_services
 
 
 def effective_system(plan: Plan) -> ComponentSpec:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
+from weaklink.apps.plan_sections import OPERATIONS, ApplicationSection
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.base.suggestions import find_misspelling
@@ -34,13 +35,7 @@ from weaklink.harness.contracts.system import (
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim import message_costs
 from weaklink.harness.injection.triggers import check_triggers
-from weaklink.harness.plan.schema import (
-    OPERATIONS,
-    UNLIMITED_RATE,
-    ComponentSpec,
-    Plan,
-    ScheduledOp,
-)
+from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, ScheduledOp
 from weaklink.harness.runner.building.fault_kinds import iter_known_faults
 from weaklink.harness.runner.building.system_config import (
     check_log_services,
@@ -90,7 +85,7 @@ def _check_system_support(plan: Plan, workload: Workload, system: System) -> Ite
         yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
 
     missing = workload.for_system(system.supports).required_operations - system.supports
-    if missing and not plan.has_custom_operations:
+    if missing and not plan.has_opaque_operations:
         # An external system can implement the native operations instead of txn, so name those.
         if workload.native_operations and isinstance(system, ExternalSystem):
             missing = workload.native_operations - system.supports
@@ -513,7 +508,7 @@ def _check_unique_names(
     for index, reference in enumerate(plan.checkers):
         if is_import_path(reference):
             checks.append((("checkers", index), short_name(reference), f"the checker {reference}"))
-    listed_names = [entry.get("name") for entry in plan.properties]
+    listed_names = [entry.get("name") for entry in plan.get_section(ApplicationSection).properties]
     for name in properties:
         path: OptionPath = ("workload",)  # Its module defines the other properties.
         if name in listed_names:
@@ -548,8 +543,8 @@ def _list_running_checks(
         *workload_checkers,
     }
     running |= {short_name(name) for name in plan.checkers}
-    running |= {*plan.property_names, *properties}
-    if plan.has_custom_operations:
+    running |= {*plan.declared_checks, *properties}
+    if plan.has_opaque_operations:
         running.add("operation-assertions")
     if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
         running.add("corruption")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from weaklink.apps.plan_sections import get_session
 from weaklink.checker.run import node_reports
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
@@ -63,7 +64,7 @@ def _find_gaps(run: FinishedRun, suite: CheckSuite, performed_checks: set[str]) 
     gaps = list(run_gaps.find_unchecked_reads(run.plan, run.history))
     if run.is_complete:
         # A sweep lists an unused stub in its coverage table.
-        excused = GapCode.STUB_NOT_CALLED if run.plan.sweep_session else None
+        excused = GapCode.STUB_NOT_CALLED if get_session(run.plan) else None
         gaps += (gap for gap in run.driver_result.gaps if gap.code is not excused)
         gaps += run_gaps.find_skipped_checks(run.plan, performed_checks)
     elif run.driver_result.stop_reason:

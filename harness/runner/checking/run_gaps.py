@@ -57,7 +57,7 @@ def find_unchecked_reads(plan: Plan, history: History) -> Iterator[Gap]:
     defines did get a response, which only a fault in progress can have cut short. While a file is
     damaged, nothing explains such a read, because the response may contain the damage.
     """
-    if plan.has_custom_operations or not (reads := find_unparsed_reads(history)):
+    if plan.has_opaque_operations or not (reads := find_unparsed_reads(history)):
         return
     has_response = get_system_traits(plan.system.name).plan_defines_client
     windows = FaultWindows(history, 0 if has_response else plan.recovery_time)

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.plan_sections import get_session, tracks_steps
 from weaklink.checker.run import node_reports
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.fault_overlaps import find_overlapping_faults
@@ -80,7 +81,7 @@ def build_run_result(
     verdicts = summarize_verdicts(run, check_results, start)
     plan = run.plan
     history = run.history
-    if plan.tracks_steps or plan.sweep_session:
+    if tracks_steps(plan) or get_session(plan):
         from weaklink.apps.sweep.observations import add_observations
 
         verdicts = add_observations(verdicts, plan, history)
@@ -148,7 +149,7 @@ def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -
         if note.code != NoteCode.OPERATION_ALWAYS_FAILED or EVIDENCE_CHECK not in check_results:
             yield note
     yield from note_omissions(check_results)
-    if not plan.has_custom_operations and not any(run_gaps.find_unchecked_reads(plan, history)):
+    if not plan.has_opaque_operations and not any(run_gaps.find_unchecked_reads(plan, history)):
         yield from warn_unchecked_reads(history)  # Faults excuse all of them.
     if not system.services:  # Each service may be available without a majority.
         yield from warn_lost_majority(history, system.nodes)

@@ -5,6 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
+from weaklink.apps.plan_sections import (
+    ApplicationSection,
+    defines_operations_or_properties,
+    has_command,
+    has_user_class,
+)
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
@@ -27,14 +33,16 @@ def run_timeout(plan: Plan) -> float:
     A simulated run gets twice as long, because it is replayed if it fails.
     """
     timeout_s = _BASE_TIMEOUT_S + _MAX_SLOWDOWN * (plan.time_limit + plan.final_read_delay) / SECOND
-    timeout_s += 2 * (plan.settle or 0) / SECOND
+    timeout_s += 2 * (plan.get_section(ApplicationSection).settle or 0) / SECOND
     if plan.driver.deterministic:
-        if plan.properties or plan.has_user_class:  # Busy programs may be no faster than live.
+        if plan.get_section(ApplicationSection).properties or has_user_class(
+            plan
+        ):  # Busy programs may be no faster than live.
             timeout_s += SIMULATED_MAX_DELAY / SECOND
         if awaits_late_recovery(plan):  # The clients may wait for a recovery just as long.
             timeout_s += SIMULATED_MAX_DELAY / SECOND
         return 2 * timeout_s
-    if plan.defines_operations_or_properties:
+    if defines_operations_or_properties(plan):
         from weaklink.apps.services.building.properties import find_max_polling_time
 
         timeout_s += find_max_polling_time(plan) / SECOND
@@ -53,7 +61,9 @@ def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | 
     plan = as_plan(runnable)
     is_bundled = plan.system.name in REGISTRY
     needs_namespaces = (
-        plan.has_command or plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
+        has_command(plan)
+        or plan.hosts == "namespaces"
+        or (plan.hosts == "local" and not is_bundled)
     )
     # Another process cannot import such a system.
     is_defined_in_main = plan.system.name.startswith("__main__:")

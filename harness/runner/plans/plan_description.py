@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from string import digits
 
 from weaklink import nemesis
+from weaklink.apps.plan_sections import has_command
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.checker import Verdict
@@ -54,7 +55,7 @@ def _describe_cluster(resolved: ResolvedPlan) -> Iterator[str]:
 
 def _describe_clients(resolved: ResolvedPlan) -> str:
     plan = resolved.plan
-    if plan.has_command:
+    if has_command(plan):
         return "A command sends the requests. Only `weaklink sweep` executes it."
     workload = resolved.valid_workload
     rate = plan.resolve_rate(workload.rate if workload else 0)
@@ -98,7 +99,7 @@ def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
 def _describe_checks(resolved: ResolvedPlan) -> Iterator[str]:
     plan = resolved.plan
     names = list(resolved.valid_workload.checkers) if resolved.valid_workload else []
-    names += [*plan.checkers, *sorted(plan.property_names)]
+    names += [*plan.checkers, *sorted(plan.declared_checks)]
     if names:
         quoted = [f"`{name}`" for name in dict.fromkeys(names)]
         yield f"The checks include {join_with_conjunction(quoted, 'and')}."

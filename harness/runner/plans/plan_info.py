@@ -6,6 +6,7 @@ import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
+from weaklink.apps.plan_sections import has_user_class
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import select_driver
@@ -47,7 +48,7 @@ def simulates_user_code(plan: Plan, system: System) -> bool:
     If so, the run is deterministic only with a fixed hash seed.
     """
     names = [fault.name for fault in plan.nemesis]
-    if not plan.has_user_class:  # A `User` class runs in a simulated process instead.
+    if not has_user_class(plan):  # A `User` class runs in a simulated process instead.
         names.append(plan.workload.name)
     if not isinstance(system, ExternalSystem):
         names.append(plan.system.name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
@@ -14,18 +14,14 @@ from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.plan.parser import parse_plan, read_plan
+from weaklink.harness.plan.parser import PlanDraft, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride
-from weaklink.harness.runner.building.build import load_built_plan, load_plan, validate_for_sweep
+from weaklink.harness.runner.building.build import load_built_plan, load_plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.store.file_ownership import is_results_directory
-
-if TYPE_CHECKING:
-    from weaklink.apps.compose.container_spec import EntryChoice
-
 
 T = TypeVar("T")
 
@@ -82,13 +78,12 @@ def options_from_flags(
 ) -> dict[str, Any]:
     """Parse `--set section.option=value` flags into a dict of option values.
 
-    This is for commands that take options but no plan file. Deprecated option names are translated
-    to the current names. Variables such as `${NAME}` are not expanded.
+    This is for commands that take options but no plan file. `${NAME}` is not expanded.
 
     Args:
         set_options: The arguments of the flags.
         section: The part of a plan that the flags may change: "system" or "driver_options".
-        system: The name of the system, which determines the deprecated names that apply.
+        system: The name of the system.
         struct: If given, each option is validated against this struct.
 
     Raises:
@@ -100,7 +95,7 @@ def options_from_flags(
     options: dict[str, Any] = {}
     base = {"system": system, "workload": "register"}
     for text in set_options:
-        parsed = parse_plan(base, [text.replace("${", "$${")]).warn()
+        parsed = PlanDraft(base, [text.replace("${", "$${")]).parse()
         parsed.require_valid()
         changed = parsed.tree.to_builtins().get(section)
         if not isinstance(changed, dict) or not text.partition("=")[0].count("."):
@@ -143,34 +138,6 @@ def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[
     The constructed components are discarded, so that callers can modify the plans before a run.
     """
     return [built.plan for built in build_plans(names, overrides)]
-
-
-def load_sweep_plan(
-    name: str, overrides: PlanOverrides, command: Sequence[str] = (), entry: EntryChoice = ""
-) -> Plan:
-    """Load and fully validate the plan of a sweep.
-
-    Args:
-        name: A plan, or a Compose file from which a plan is derived.
-        overrides: The flags that change the plan.
-        command: The command that replaces the plan's workload, if any.
-        entry: The service of a Compose file that receives the command's requests.
-
-    Raises:
-        UserError: If the plan is invalid, or `name` refers to several.
-    """
-    from weaklink.apps.compose.compose_plan import derive_compose_plan, is_compose_file
-
-    paths = find_plan_files(name)
-    if len(paths) != 1:
-        raise UserError(f"{name}: expected one plan, found {len(paths)}")
-    if is_compose_file(paths[0]):
-        parsed = derive_compose_plan(paths[0], overrides.to_list(), command, entry)
-    elif entry and isinstance(entry, str):
-        raise UserError(f"--entry needs a Compose file; in {name}, set the workload's `service`")
-    else:
-        parsed = parse_plan(paths[0], overrides.to_list(), command=command)
-    return validate_for_sweep(parsed.warn())
 
 
 def _load_each(

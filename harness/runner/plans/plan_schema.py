@@ -11,16 +11,16 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from weaklink import checker, nemesis, systems, workloads
-from weaklink.apps.services.properties.syntax import PropertyOptions
 from weaklink.harness.base.options import Options, compile_shape, options_type
 from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.schema import (
-    IMPLIED_SYSTEMS,
-    IMPLIED_WORKLOADS,
     SERVICES,
     LogRules,
     PlanDocument,
+    list_default_sections,
+    list_implied_systems,
+    list_implied_workloads,
 )
 from weaklink.harness.runner.building.components import system_factory
 from weaklink.harness.runner.building.driver_options import build_options_struct
@@ -66,11 +66,14 @@ def plan_json_schema() -> JsonSchema:
         "workload": {},  # It depends on the system; see `_workload_schema`.
         "nemesis": _one_or_many(fault),
         "checkers": _one_or_many(checker_name),
-        "properties": builder.build(compile_shape(list[PropertyOptions])),
         "driver_options": builder.build(
             compile_shape(build_options_struct(*DRIVER_PROVIDERS.values()))
         ),
     }
+    for section in list_default_sections():
+        root["properties"] |= builder.build_struct(type(section))["properties"]
+        for key, entry in section.list_check_keys().items():
+            typed[key] = {"type": "array", "items": builder.build(compile_shape(entry))}
     for key, schema in typed.items():
         description = root["properties"][key]["description"]
         root["properties"][key] = annotate(schema, {"description": description})
@@ -162,7 +165,7 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
         )
     }
     return builder.define(
-        "system", _component_schema(builder, "system", structs, IMPLIED_SYSTEMS, logs)
+        "system", _component_schema(builder, "system", structs, list_implied_systems(), logs)
     )
 
 
@@ -177,12 +180,14 @@ def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
 
 def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
     """Return JSON Schema if/then rules that allow only the workloads of the plan's system."""
+    implied_systems = list_implied_systems()
+    implied_workloads = list_implied_workloads()
 
     def available(name: str, factories: Mapping[str, Callable[..., Any]]) -> JsonSchema:
         structs = {
             workload: _require_options_type(factory) for workload, factory in factories.items()
         }
-        schema = _component_schema(builder, "workload", structs, IMPLIED_WORKLOADS, {})
+        schema = _component_schema(builder, "workload", structs, implied_workloads, {})
         return {"properties": {"workload": builder.define(f"workloads.{name}", schema)}}
 
     def named(name: JsonSchema, *keys: str) -> JsonSchema:
@@ -190,7 +195,7 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
         return {"anyOf": [name, _has_key("name", name), *implied]}
 
     def system_is(name: str) -> JsonSchema:
-        keys = [key for key, implied in IMPLIED_SYSTEMS.items() if implied == name]
+        keys = [key for key, implied in implied_systems.items() if implied == name]
         return _has_key("system", named({"const": name}, *keys))
 
     tables = {
@@ -199,12 +204,13 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
     }
     default = available("default", workloads.REGISTRY)
     # As in `system_config.runs_as_service`.
+    check_keys = [key for section in list_default_sections() for key in section.list_check_keys()]
     runs_as_service = {
-        **_has_key("system", named({"enum": list(systems.EXTERNAL_SYSTEMS)}, *IMPLIED_SYSTEMS)),
+        **_has_key("system", named({"enum": list(systems.EXTERNAL_SYSTEMS)}, *implied_systems)),
         "anyOf": [
-            _has_key("properties", {"type": "array", "minItems": 1}),
+            *(_has_key(key, {"type": "array", "minItems": 1}) for key in check_keys),
             _has_key(
-                "workload", named({"enum": list(IMPLIED_WORKLOADS.values())}, *IMPLIED_WORKLOADS)
+                "workload", named({"enum": list(implied_workloads.values())}, *implied_workloads)
             ),
         ],
     }

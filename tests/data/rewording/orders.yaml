@@ -1,50 +1,27 @@
-# Run again with: weaklink run orders.yaml --driver live --seed 1
 name: orders
 system:
   name: services
   services:
     api:
-      command:
-      - python3
-      - server.py
-      - '{client}'
-      - lose
-      ready:
-        get: /orders
+      command: [python3, server.py, '{client}', lose]
+      healthcheck: {get: /orders}
 workload:
   name: operations
   operations:
     order:
       post: /orders
-      json:
-        id: '{unique}'
-title: ''
-description: ''
+      json: {id: '{unique}'}
 seed: 1
 driver: live
-nemesis: []
-nemesis_interval: 10s
 time_limit: 1s
 concurrency: 1
 rate: 20.0
-test_count: 1
 nodes: 1
-hosts: local
-recovery: 5s
-checkers: []
-expect: {}
-require:
-  ok: 1
-  reads_per_node: 1
-  during_faults: 1
-  faults: 1
-stop_on: ''
-logs: {}
-costs: {}
-promises:
-- every accepted order is stored:
-    in the end:
-      get: /orders
-      finds: '{order.id}'
-      within: 1s
-options: {}
+recovery_time: 5s
+thresholds: {min_ok_ops: 1, reads_per_node: 1, min_ok_ops_during_faults: 1}
+properties:
+- name: every accepted order is stored
+  eventually:
+    get: /orders
+    expect: {contains_each: '{order.id}'}
+    within: 1s

@@ -1,38 +1,15 @@
-# Run again with: weaklink run toy.yaml --driver sim --seed 1
 name: toy
-system:
-  name: toy
-workload:
-  name: register
-  keys: 1
-  spread: true
-title: ''
-description: ''
+system: {name: toy}
+workload: {name: register, keys: 1, round_robin_reads: true}
 seed: 1
-driver: sim
 nemesis:
 - fault: partition
-  targets:
-  - n1
+  targets: [n1]
   at: 300ms
-  for: 1s
-nemesis_interval: 10s
+  duration: 1s
 time_limit: 2s
 concurrency: 2
 rate: 20.0
-test_count: 1
 nodes: 2
-hosts: local
-recovery: 5s
-checkers: []
-expect: {}
-require:
-  ok: 10
-  reads_per_node: 1
-  during_faults: 1
-  faults: 1
-stop_on: ''
-logs: {}
-costs: {}
-promises: []
-options: {}
+recovery_time: 5s
+thresholds: {min_ok_ops: 10, reads_per_node: 1, min_ok_ops_during_faults: 1}

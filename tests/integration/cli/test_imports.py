@@ -44,7 +44,6 @@ APPLICATION_MODULES = (
     "harness.client.request*",
     "harness.client.response*",
     "harness.client.service*",
-    "harness.compat.application_renames",
     "harness.contracts.application",
     "harness.contracts.checkpoints",
     "harness.contracts.containers",
@@ -85,7 +84,6 @@ APPLICATION_MODULES = (
 )
 # These declare a part of what all plans and drivers share, so every run imports them.
 SHARED_DECLARATIONS = {
-    "harness.compat.application_renames",  # Rows of the table of deprecated plan keys.
     "harness.contracts.steps",  # The fields of three members of the union `Action`.
 }
 HISTORY = """\

@@ -58,7 +58,7 @@ def test_first_connection_to_a_new_port_is_a_step_and_a_closed_port_refuses(
     files = {
         "app.py": LATE_PORTS,
         "compose.yaml": f"services: {{front: {service}, back: {service}}}",
-        "plan.yaml": "system: {compose: compose.yaml, services: {back: {other_ports: [1]}}}",
+        "plan.yaml": "system: {compose: compose.yaml}",
     }
     engine.write_files(PROJECT | files)
     client = "import sys, urllib.request as r; r.urlopen(sys.argv[1], b'')"
@@ -67,7 +67,6 @@ def test_first_connection_to_a_new_port_is_a_step_and_a_closed_port_refuses(
     assert result.returncode == EXIT_OK and "POST /late" in result.stdout
     if engine.situation != REMOTE_TCP:  # A local engine sees the mounted file, and needs no image.
         assert "weaklink-helper" not in result.stderr
-    assert "`other_ports` is deprecated" in result.stderr
 
 
 @on_engines(DOCKER)

@@ -10,10 +10,12 @@ from msgspec.structs import replace
 from apps.tests.support.compose_files import observe_declarations
 from weaklink.apps.compose import compose_trial
 from weaklink.apps.compose.containers.compose_command import find_compose
+from weaklink.apps.plan_sections import has_command
+from weaklink.apps.sweep.plan_loader import load_sweep_plan
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import build_plan, load_plan
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, build_plans, load_sweep_plan
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, build_plans
 
 COMMAND = ["sh", "-c", 'curl ${BASE_URL} $${A} {api} -d \'{"a": {"b": 1}}\' {{x}}', "010", "no", ""]
 PROGRAM = 'system: {command: [python3, api.py, "{client}"]}\n'
@@ -74,7 +76,7 @@ def test_command_replaces_operations_and_the_properties_that_need_them(file: Pat
         PlanWarning, match=r"file.yaml:1[12]: .*'(stored|authorized)' is not"
     ) as warnings:
         plan = load(file, SERVICES + OPERATIONS)
-    assert (len(warnings), plan.property_names, plan.driver) == (2, {"independent"}, "live")
+    assert (len(warnings), plan.declared_checks, plan.driver) == (2, {"independent"}, "live")
     assert build_plan(plan).nodes == ("api1",)
 
 
@@ -111,6 +113,6 @@ def test_mistake_gives_one_error(
 
 def test_only_a_sweep_executes_a_command(file: Path) -> None:
     file.write_text(PROGRAM + "workload: {command: [pytest]}")
-    assert load_plan(file).has_command
+    assert has_command(load_plan(file))
     with pytest.raises(UserError, match="use `weaklink sweep"):
         build_plans([str(file)], PlanOverrides())

@@ -6,15 +6,13 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import PlanDeprecationWarning
+from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionErrors, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.runner.building import build, components
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building import components
 from weaklink.systems import EXTERNAL_SYSTEMS
 
 BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})
@@ -78,12 +76,3 @@ def test_option_reaches_the_server(name: str, options: dict[str, Any], expected:
     launch = system.launch(addresses["n1"], addresses, "n1")
     texts = (" ".join(launch.argv), *launch.files.values(), *launch.environment.values())
     assert any(expected in text for text in texts)
-
-
-def test_old_name_of_the_etcd_lock_timeout_still_works() -> None:
-    system = {"name": "etcd", "patience": "15s"}
-    with pytest.warns(PlanDeprecationWarning):
-        plan = build.load_plan({"system": system, "workload": "register", "driver": "live"})
-    etcd = ResolvedPlan(plan).system
-    assert isinstance(etcd, ExternalSystem)
-    assert etcd.client_settings.operation_timeouts["lock"] == 15 * SECOND

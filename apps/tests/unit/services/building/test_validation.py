@@ -17,7 +17,6 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.plan.schema import ComponentSpec, dump_plan
 from weaklink.harness.runner.building.build import load_built_plan, load_plan
 
-pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
 PROPERTY = "properties: [{name: it is up, always: {get: /, expect: not_empty}}]\n"
 
 
@@ -35,8 +34,8 @@ system:
 workload:
   operations:
     login: {post: /login, fomr: {user: a}}
-promises:
-  - it answers: {in the end: {get: /, finds: something}}
+properties:
+  - {name: it answers, eventually: {get: /, expect: not_empty}}
 """
     assert plan_issues(text) == [("x.yaml:7", "workload.operations.login.fomr", "unknown-key")]
 
@@ -45,11 +44,11 @@ def test_property_on_a_bundled_system_is_reported_at_the_property() -> None:
     text = """\
 system: craq
 workload: cas-register
-promises:
-  - the key exists:
-      always: {get: /a, finds: something}
+properties:
+  - name: the key exists
+    always: {get: /a, expect: not_empty}
 """
-    assert plan_issues(text) == [("x.yaml:4", "promises.0", "unsupported")]
+    assert plan_issues(text) == [("x.yaml:4", "properties.0", "unsupported")]
 
 
 def test_single_program_with_properties_is_saved_as_written() -> None:
@@ -76,6 +75,7 @@ APP = (
         ("expect: empty, occurs: at_most_once", "occurs conflict"),
         ("expect: empty, every: 0s", "every out-of-range"),
         ("expect: not_emtpy", "expect invalid-value"),
+        ("expect: nothing", "expect invalid-value"),
         ("expect: Empty", "expect invalid-value"),
     ],
 )
@@ -84,14 +84,11 @@ def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
     assert format_issues(text) == [f"5 properties.0.always.{expected}"]
 
 
-def test_old_property_that_would_now_be_rejected_keeps_its_meaning() -> None:
-    text = APP + "promises: [{p: {always: {get: /, finds: not_emtpy, times: once}}}]"
-    (entry,) = load_plan(write_plan(text)).properties
-    assert entry["always"] == {"get": "/", "expect": {"equals": "not_emtpy"}}
-
-
-def test_old_override_of_nodes_applies_to_a_single_program() -> None:
-    assert load_built_plan(write_plan(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
+def test_override_of_replicas_applies_to_a_single_program() -> None:
+    assert load_built_plan(write_plan(APP + "overrides: {replicas: 2}")).system.nodes == (
+        "n1",
+        "n2",
+    )
 
 
 def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
@@ -112,13 +109,6 @@ def test_unbounded_or_reversed_expectation_is_rejected(expect: str, path: str, c
     assert plan_issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
 
 
-def test_empty_finds_is_translated_to_equals() -> None:
-    plan = load_plan(
-        write_plan(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]")
-    )
-    assert plan.properties[0]["always"]["expect"] == {"equals": {}}
-
-
 def test_reversed_range_in_an_operation_is_rejected() -> None:
     load_plan(write_plan(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
     for template in ("{5..1}", "{id=-1..-5}"):
@@ -130,21 +120,6 @@ def test_reversed_range_in_an_operation_is_rejected() -> None:
 def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> None:
     text = SQL_PLAN.replace("postgres", "postgress") + rest
     assert plan_issues(text) == [("x.yaml:2", "system", "unknown-name")]
-
-
-@pytest.mark.parametrize(
-    "entry",
-    [
-        "it holds:",
-        "it holds: [always]",
-        "it holds:\n  always: {sql: a, finds: 1}",
-        "it holds: {python: 'a:b'}\n  so does this: {python: 'a:c'}",
-        "always: {sql: a, finds: 1}",
-    ],
-)
-def test_malformed_old_style_property_is_one_error(entry: str) -> None:
-    found = plan_issues(f"{SQL_PLAN}promises:\n- {entry}")
-    assert found == [("x.yaml:5", "promises.0", "invalid-value")]
 
 
 @pytest.mark.parametrize("system", INVALID_SYSTEMS)

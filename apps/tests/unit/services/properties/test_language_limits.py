@@ -25,7 +25,6 @@ def validate(query: dict[str, Any], note: str = "", **workload: Any) -> None:
     )
 
 
-@pytest.mark.filterwarnings("ignore::weaklink.harness.base.errors.PlanDeprecationWarning")
 @pytest.mark.parametrize("url", ["/", "/{buy.id}"])
 @pytest.mark.parametrize(
     "expect",

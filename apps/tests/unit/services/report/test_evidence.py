@@ -12,6 +12,7 @@ from tests.support.paths import ROOT
 from tests.unit.checker.run.test_faults_applied import partition_events
 from tests.unit.checker.run.test_thresholds import failed_op
 from tests.unit.harness.report.test_evidence import check_setting_is_listed
+from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.checker import CheckResult, Verdict
@@ -78,7 +79,13 @@ def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
             "workload.operations.a.min_ok_ops",
         ),
         (
-            {"properties": ({"name": "p", "eventually": {"ignore_others": True}},)},
+            {
+                "sections": (
+                    ApplicationSection(
+                        properties=({"name": "p", "eventually": {"ignore_others": True}},)
+                    ),
+                )
+            },
             "properties.0.eventually.ignore_others",
         ),
     ],

@@ -1,4 +1,4 @@
-"""A plan's `driver_options`: validation, old key names, and what each driver reads."""
+"""A plan's `driver_options`: validation, and what each driver reads."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import pytest
 
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import PlanDeprecationWarning, PlanError
+from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.contracts.driver import select_options
-from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions, NetworkBackend
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
@@ -47,12 +47,10 @@ def test_each_driver_reads_its_own_options_and_defaults(tmp_path: Path) -> None:
         ("start_time: tomorrow", OptionCode.INVALID_VALUE),
         ("network: 10.0.0.0/30", OptionCode.INVALID_VALUE),
         ("base_port: 65535", OptionCode.OUT_OF_RANGE),
-        ("disk_backend: lazyfs", OptionCode.REMOVED_OPTION),
-        ("disk: lazyfs", OptionCode.REMOVED_OPTION),
+        ("disk_backend: lazyfs", OptionCode.INVALID_VALUE),
         ("schedule_depth: 2", OptionCode.UNSUPPORTED),
     ],
 )
-@pytest.mark.filterwarnings("ignore::FutureWarning")
 def test_invalid_option_is_reported_at_its_line_under_any_driver(
     tmp_path: Path, driver: str, option: str, code: OptionCode
 ) -> None:
@@ -61,25 +59,3 @@ def test_invalid_option_is_reported_at_its_line_under_any_driver(
     (issue,) = raised.value.issues
     assert issue.code == code
     assert issue.location.line == FIRST_OPTION_LINE + 1
-    assert ("fuse" in issue.message) == (code is OptionCode.REMOVED_OPTION)
-
-
-def test_old_keys_and_values_still_work(tmp_path: Path) -> None:
-    old = "depth: 2", "choices: {a: 1}", "date: 2030-01-01", "settle: 1s", "drift: 0.1", "skew: 2s"
-    with pytest.warns(PlanDeprecationWarning):
-        plan = load_with_options(
-            tmp_path, *old, "fabric: nft", "disk: own", system="etcd", driver="live"
-        )
-    options = plan.driver_options
-    assert select_options(SimOptions, options) == SimOptions(
-        cooldown=SECOND, clock_drift=0.1, clock_skew=2 * SECOND
-    )
-    assert select_options(ProcessSimOptions, options) == ProcessSimOptions(
-        schedule_depth=2,
-        schedule_choices={"a": 1},
-        start_time=1_893_456_000 * SECOND,
-        clock_drift=0.1,
-    )
-    assert select_options(LiveOptions, options) == LiveOptions(
-        cooldown=SECOND, network_backend=NetworkBackend.NFT, disk_backend=DiskBackend.FUSE
-    )

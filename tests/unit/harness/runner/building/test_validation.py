@@ -11,8 +11,6 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.runner.building.build import load_built_plan, load_plan
 
-pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
-
 PLUGIN = """
 from weaklink import Duration, OptionError, Options, plugin
 from weaklink.systems.toy import ToySystem
@@ -223,12 +221,6 @@ def test_error_is_located_where_the_value_was_written(text: str, expected: list[
     assert format_issues(text) == expected
 
 
-@pytest.mark.parametrize("name", ["expendable", "that-node"])
-def test_service_cannot_have_a_deprecated_target_name(name: str) -> None:
-    text = f"driver: live\nworkload: register\nsystem: {{services: {{{name}: redis}}}}"
-    assert format_issues(text) == [f"3 system.services.{name} conflict"]
-
-
 @pytest.mark.parametrize(
     "text",
     [
@@ -258,7 +250,7 @@ def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.Mo
     [
         ("put: /b, oneshot: ture", "oneshot"),
         ("put: /b, oneshot: false", "oneshot"),
-        ("sql: a, once: null", "once"),
+        ("sql: a, oneshot: null", "oneshot"),
         ("command: [a], oneshot: ture", "oneshot"),
         ("command: [a], oneshot: true, typo: 1", "typo"),
     ],

@@ -20,7 +20,7 @@ from tests.support.paths import ROOT, repository_plans
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
-from weaklink.harness.plan.parser import parse_plan, read_plan
+from weaklink.harness.plan.parser import PlanDraft, read_plan
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.runner.building.build import load_plan
@@ -145,7 +145,7 @@ def option_identity(plan: dict[str, Any], path: OptionPath) -> tuple[object, ...
 @cache
 def valid_plans() -> dict[Path, dict[str, Any]]:
     """Return the repository's plans as data, without those that need a missing program or file."""
-    plans = {path: parse_plan(path).tree.to_builtins() for path in repository_plans()}
+    plans = {path: PlanDraft(path).tree.to_builtins() for path in repository_plans()}
     return {path: plan for path, plan in plans.items() if not error_codes(plan)}
 
 
@@ -198,7 +198,6 @@ def check_mutated_plans(step: int, section: str, monkeypatch: pytest.MonkeyPatch
     assert rejected > 20 / step
 
 
-@pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
 @pytest.mark.parametrize("section", ["", "system", "workload", "nemesis"])
 @pytest.mark.parametrize("step", [5, pytest.param(1, marks=NIGHT_ONLY)], ids=["sample", "all"])
 def test_schema_and_validator_agree_on_mutated_plans(
