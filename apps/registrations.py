@@ -73,3 +73,17 @@ SUBCLASSES = {
 
 
 # Results, reports and searches
+
+REPORT_EXTENSIONS = {
+    "application": "weaklink.apps.services.report.extension:ApplicationReportExtension",
+    "sweep-session": "weaklink.apps.sweep.report.extension:SessionReportExtension",
+}
+FAILURE_SECTIONS = {
+    "sweep_case": "weaklink.apps.sweep.report.extension:render_case_markdown",
+    "sequence": "weaklink.apps.services.report.extension:render_sequence_markdown",
+}
+PAGE_MARKS = {
+    "step": "weaklink.apps.services.report.page_marks:mark_steps",
+    "stub-call": "weaklink.apps.services.report.page_marks:mark_stub_calls",
+    "http-fault": "weaklink.apps.services.report.page_marks:mark_affected_requests",
+}

@@ -9,10 +9,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.apps.checkpoints.store import CheckpointStore
+from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.plan_sections import COMPOSE, get_session, has_command, has_scenario
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.sweep import databases, request_cases, sweep_cases
 from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.observations import get_scenario_records
 from weaklink.apps.sweep.options import SweepOptions
 from weaklink.apps.sweep.runs import RunPlanner
 from weaklink.apps.sweep.scenario.timing import choose_periods
@@ -148,7 +150,7 @@ class SweepBaseline:
         """Add the databases that the steps have revealed, and spare those that are not durable."""
         assert self.recorded is not None
         plan = self.runs.plan
-        steps = [*self.recorded.steps, *self.model.recorded_steps]
+        steps = [*get_steps(self.recorded), *self.model.recorded_steps]
         if has_scenario(plan) and self.recorded.exit_code == EXIT_OK and not self._is_stopped():
             if unknown := databases.find_unknown_databases(plan, steps):
                 yield SearchNotice(f"looking for the port and the login of {', '.join(unknown)}")
@@ -189,11 +191,11 @@ class SweepBaseline:
 
     def _assess_scenario(self, plan: Plan, result: RunResult) -> RunAssessment:
         self.scenario_run = result
-        recording = next(iter(result.scenario_records), ScenarioRecording())
+        recording = next(iter(get_scenario_records(result)), ScenarioRecording())
         assert isinstance(recording, ScenarioRecording)
         if result.exit_code != EXIT_OK:
             recording = replace(recording, requests=())
-        self.model = ScenarioModel(recording, result.steps)
+        self.model = ScenarioModel(recording, get_steps(result))
 
         if not has_command(plan):  # The gaps report any problem.
             has_verdict = result.exit_code in (EXIT_FAILED, EXIT_UNKNOWN)
@@ -214,7 +216,7 @@ class SweepBaseline:
         """Return the selected default cases, followed by the thorough ones if `has_all` is set."""
         assert self.recorded is not None
         depth = self._options.depth
-        steps = self.recorded.steps
+        steps = get_steps(self.recorded)
         cases = request_cases.list_request_cases(
             self.model, self.targets, depth, selection.includes
         )

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.records import Difference, EffectOutcome
+from weaklink.apps.sweep.observations import get_scenario_records
 from weaklink.apps.sweep.result import CaseResult
 from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, CaseRecord, find_case_record
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
@@ -29,7 +30,7 @@ def describe_run(
         run: Its run.
         differences: Those that its controls have left. They replace the run's own comparison.
     """
-    record = find_case_record(run.scenario_records)
+    record = find_case_record(get_scenario_records(run))
     failures = _describe_failures(run, differences)
     is_undecided = any(
         check.exit_code != EXIT_OK

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.intercept.traffic import UndecodedTraffic
 from weaklink.apps.sweep.gaps import ObservedActivity
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
@@ -51,4 +52,4 @@ def _run_without_queries(plan: Plan) -> ObservedActivity:
         result = run_plan(plan, RunOptions(retention=Retention.NONE, hook=_QueryRemover()))
     except WeaklinkError:  # Nothing then counts as housekeeping, so every gap remains.
         return ObservedActivity()
-    return ObservedActivity(result.steps, result.traffic or UndecodedTraffic())
+    return ObservedActivity(get_steps(result), get_traffic(result) or UndecodedTraffic())

@@ -1,32 +1,26 @@
-"""Add what a run observed inside an application to its result, for a sweep to use."""
+"""What a run observed for a sweep, as a section of its result."""
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
-from weaklink.apps.intercept.steps import find_step_events
-from weaklink.apps.intercept.traffic import find_undecoded_traffic
-from weaklink.apps.plan_sections import get_session, tracks_steps
-from weaklink.apps.sweep.session_spec import ScenarioRecording, find_scenario_records
-from weaklink.harness.history.history import History
-from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.run_result import RunResult
+from weaklink.apps.sweep.session_spec import ScenarioRecord, ScenarioRecording
+from weaklink.harness.store.run_result import ResultSection, RunResult
 
 
-def add_observations(result: RunResult, plan: Plan, history: History) -> RunResult:
-    """Return `result` with the steps, the traffic and the scenario records in `history`."""
-    if tracks_steps(plan):
-        result = replace(
-            result, steps=find_step_events(history.ops), traffic=find_undecoded_traffic(history.ops)
+class ScenarioObservations(ResultSection, frozen=True):
+    """The records of a sweep's session. `has_command` says whether its scenario is a command."""
+
+    records: tuple[ScenarioRecord, ...]
+    has_command: bool = False
+
+    @property
+    def needs_logs(self) -> bool:
+        """Whether a part of the user's command failed while it was recorded."""
+        return self.has_command and any(
+            isinstance(record, ScenarioRecording) and record.failures for record in self.records
         )
-    if get_session(plan):
-        result = replace(result, scenario_records=find_scenario_records(history.ops))
-    return result
 
 
-def has_failed_script(result: RunResult) -> bool:
-    """Return whether a part of a sweep's scenario failed while it was recorded."""
-    return any(
-        isinstance(record, ScenarioRecording) and record.failures
-        for record in result.scenario_records
-    )
+def get_scenario_records(result: RunResult) -> tuple[ScenarioRecord, ...]:
+    """Return what a run observed for a sweep."""
+    section = result.find_section(ScenarioObservations)
+    return section.records if section else ()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.intercept.traffic import UndecodedTraffic
 from weaklink.apps.plan_sections import COMPOSE, SweepSection
 from weaklink.apps.sweep import gaps
@@ -127,7 +128,8 @@ class SweepReporter:
             )
         return SweepCoverage(
             recording=ObservedActivity(
-                self._baseline.recorded.steps, self._baseline.recorded.traffic or UndecodedTraffic()
+                get_steps(self._baseline.recorded),
+                get_traffic(self._baseline.recorded) or UndecodedTraffic(),
             ),
             recording_gaps=self._baseline.recorded.gaps,
             idle=self.idle,

@@ -12,6 +12,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.case_results import describe_run, list_recovery_cases
 from weaklink.apps.sweep.effects.harm import describe_difference
@@ -19,6 +20,7 @@ from weaklink.apps.sweep.effects.profiles import classify_with_controls, has_wor
 from weaklink.apps.sweep.effects.records import DeviationKind, Difference, TableKey
 from weaklink.apps.sweep.gaps import is_recorded_write
 from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.observations import get_scenario_records
 from weaklink.apps.sweep.result import CaseResult
 from weaklink.apps.sweep.session_spec import (
     CaseKind,
@@ -246,7 +248,7 @@ class CaseScheduler:
     def _finish_run_without_fault(self, task: SweepTask, run: RunResult) -> None:
         name = task.request
         assert name is not None
-        record = find_case_record(run.scenario_records)
+        record = find_case_record(get_scenario_records(run))
         if (record is None or record.problem) and not task.is_second_attempt:
             self._urgent.append(replace(task, is_second_attempt=True))
         elif record is None and (task.control or task.mode is StartMode.FRESH):
@@ -314,16 +316,20 @@ class CaseScheduler:
         applied = run.results.get("faults-applied")
         is_missed = applied is not None and applied.has_code(FindingCode.FAULT_NOT_SCHEDULED)
         if run.exit_code == EXIT_UNKNOWN and is_missed:
-            self._record_miss(case, run.steps, may_retry=is_recorded_write(case, self._load_steps))
+            self._record_miss(
+                case, get_steps(run), may_retry=is_recorded_write(case, self._load_steps)
+            )
             return
         result = describe_run(case, run)
         if result.status is SweepStatus.PASSED and len(case.faults) == 1:
-            second_faults = list_second_faults(case, run.steps, self._load_steps, self._targets)
+            second_faults = list_second_faults(
+                case, get_steps(run), self._load_steps, self._targets
+            )
             result = replace(result, second_faults=tuple(second_faults))
         self.results[case] = result
 
     def _finish_request_case(self, name: RequestId, case: SweepCase, run: RunResult) -> None:
-        record = find_case_record(run.scenario_records)
+        record = find_case_record(get_scenario_records(run))
         if record is None or record.problem:
             self._finish_with_error(case, run)
             return

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.plan_sections import COMPOSE, SweepSection, has_scenario
 from weaklink.apps.requirements import require_apps_extra
 from weaklink.apps.sweep import gaps, sweep_cases
@@ -174,7 +175,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
         self._clock.begin_phase("trying")
         cases = self._table.select()
-        steps = {(event.step, event.site) for event in self._baseline.recorded.steps}
+        steps = {(event.step, event.site) for event in get_steps(self._baseline.recorded)}
         yield StepsRecorded(len(steps), len(cases))
         if self._options.list_only:
             return
@@ -187,7 +188,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
         if gaps.needs_idle_run(self._reporter.get_coverage()) and not self.is_stopped:
             yield SearchNotice("running without clients, to recognize housekeeping")
-            traffic = self._baseline.recorded.traffic
+            traffic = get_traffic(self._baseline.recorded)
             duration = traffic.duration if traffic else 0
             self._reporter.idle = observe_idle_run(
                 self._baseline.runs.plan, duration, self._executor
@@ -199,7 +200,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._scheduler = CaseScheduler(
             self._baseline.model,
             self._baseline.targets,
-            self._baseline.recorded.steps,
+            get_steps(self._baseline.recorded),
             can_run_scenario=not self._options.is_interactive,
         )
         if problem := self._baseline.model.recording.checkpoint_problem:

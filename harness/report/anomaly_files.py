@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
@@ -49,18 +48,17 @@ def write_anomaly_plots(
     for (name, anomaly), stem in zip(anomalies, stems, strict=True):
         title = format_anomaly_title(name, anomaly)
         path = run_dir / ANOMALIES_DIR / f"{stem}.svg"
-        plot = partial(
-            picture.plot_anomaly,
-            path,
-            anomaly,
-            calls,
-            faults,
-            observations,
-            title=title,
-            png=not plots,
-            timed=history.is_timed,
-        )
-        if render_errors.try_render(f"anomalies/{path.name}", plot):
+        with render_errors.rendering(f"anomalies/{path.name}"):
+            picture.plot_anomaly(
+                path,
+                anomaly,
+                calls,
+                faults,
+                observations,
+                title=title,
+                png=not plots,
+                timed=history.is_timed,
+            )
             plots.append((title, path))
     return plots
 

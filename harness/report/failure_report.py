@@ -13,11 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 from urllib.parse import quote
 
-from msgspec import UNSET, Meta, Struct
-from msgspec.structs import replace
+from msgspec import UNSET, Meta, Struct, ValidationError
+from msgspec.structs import asdict, replace
 
-from weaklink.apps.plan_sections import get_session
-from weaklink.apps.services.report.sequence_format import ItemSequence
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
     FaultInterval,
@@ -27,13 +25,12 @@ from weaklink.harness.analysis.fault_intervals import (
     unavailable_nodes,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
-from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict, format_log_excerpts
+from weaklink.harness.contracts.checker import Anomaly, Verdict, format_log_excerpts
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.nemesis import find_fault_kind
-from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
@@ -46,22 +43,22 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
+from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.report.fault_table import format_evidence
-from weaklink.harness.report.html.environment import create_jinja_env
-from weaklink.harness.report.log_groups import drop_startup_lines
-from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
+from weaklink.harness.report.html.environment import create_markdown_env
 from weaklink.harness.report.plots.swimlanes import (
     find_related_observations,
     index_calls,
     select_counterexample_ops,
 )
 from weaklink.harness.report.proof_text import format_op_label
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
     describe_seeded_bugs,
@@ -74,6 +71,7 @@ from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     SHRUNK_PLAN_FILE,
+    find_first_plot,
     safe_read_json,
     write_atomic,
     write_json,
@@ -195,45 +193,32 @@ class FailureReport(Struct, frozen=True):
     error: ErrorInfo | None = None
     evidence: RunEvidence | None = None
     replay: ReplayResult | None = None
-    sequence: ItemSequence | None = None
     divergence: ReplicaDivergence | None = None
     remedies: dict[str, str] = {}
-    sweep_case: str = ""
+    sections: dict[str, object] = {}  # In the file, each is a field; see `FAILURE_SECTIONS`.
 
 
-def write_failure_report(
-    run_dir: Path,
-    plan: Plan,
-    history: History,
-    results: Mapping[str, CheckResult],
-    outcomes: Mapping[str, CheckOutcome],
-    *,
-    system: SystemInfo,
-    command: str,
-    plot_path: Path | None = None,
-    sequence: ItemSequence | None = None,
-    notes: Sequence[RunNote] = (),
-    warning: str = "",
-    error: ErrorInfo | None = None,
-    replay: ReplayResult | None = None,
-) -> FailureReport | None:
-    """Write and return the failure report of a run that had an unexpected verdict or an `error`.
+def write_failure_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport | None:
+    """Write and return the failure report of a run that had an unexpected verdict or an error.
 
-    For any other run, delete an existing report. `plot_path` is the SVG that shows the failure.
-    `sequence` is what happened to the order or job that violates a property.
-
-    `results` are the checkers' results, and `outcomes` compares them with the plan's expectations.
-    `command` reproduces the run. `warning` is shown before the `notes`.
+    For any other run, delete an existing report. The plots must already have been written.
     """
-    (run_dir / OBSOLETE_HTML_FILE).unlink(missing_ok=True)
-    failures = {} if error else primary_failures(outcomes)
-    if not failures and not error:
-        for name in (MARKDOWN_FILE, JSON_FILE):
-            (run_dir / name).unlink(missing_ok=True)
-        return None
+    (run.directory / OBSOLETE_HTML_FILE).unlink(missing_ok=True)
+    if run.error or primary_failures(run.outcomes):
+        return _save_report(run.directory, _build_report(run, additions))
+    for name in (MARKDOWN_FILE, JSON_FILE):
+        (run.directory / name).unlink(missing_ok=True)
+    return None
 
+
+def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport:
+    plan = run.plan
+    history = run.history
+    outcomes = run.outcomes
+    error = run.error
+    failures = {} if error else primary_failures(outcomes)
     check = next(iter(failures), "")
-    anomalies = results[check].anomalies if check in results else ()
+    anomalies = run.results[check].anomalies if check in run.results else ()
     anomaly = anomalies[0] if anomalies and failures[check].verdict == Verdict.INVALID else None
     if error:
         details = str(error)
@@ -250,35 +235,36 @@ def write_failure_report(
     )
 
     faults = find_fault_intervals(history)
-    recording = _load_failure_recording(run_dir, failures)
+    recording = _load_failure_recording(run.directory, failures)
     steps = describe_ranked_steps(recording)
     divergence = recording.divergence
     prior_faults = [fault for fault in faults if fault.start <= failure_time]
     fault_events = nemesis_events(history)
 
-    run_description = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
-    remarks = [*filter(None, [warning]), *map(str, notes)]
-    logs = read_all_logs(run_dir)
-    if any(finding.code.startswith("property-") for finding in findings) and (
-        failures[check].verdict == Verdict.INVALID
-    ):
-        logs = [] if sequence and sequence.has_logs else drop_startup_lines(logs)
+    run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
+    remarks = [*filter(None, [run.warning]), *map(str, run.notes)]
+    logs = additions.failure_logs
+    if logs is None:
+        logs = read_all_logs(run.directory)
     plan_text = dump_plan(plan, compact=True, for_display=True)
-    if get_session(plan):
-        plan_text += "# The case and its references are in plan.yaml.\n"
+    if additions.plan_comment:
+        plan_text += f"# {additions.plan_comment}\n"
+    plot_path = find_first_plot(run.directory)
 
-    report = FailureReport(
+    return FailureReport(
         summary=format_error_headline(error) if error else format_headline(outcomes),
         check=check,
         details=strip_control_chars(details[:MAX_DETAILS_CHARS]),
         run=f"{run_description}, {len(history.calls):,} operations",
-        driver=system.driver,
+        driver=run.system.driver,
         attribution=blame.attribute_error(error)
         if error
-        else blame.attribute_verdict(check, outcomes, anomaly, history, notes),
-        reproduce=command or shlex.join(["weaklink", "replay", str(run_dir)]),
+        else blame.attribute_verdict(check, outcomes, anomaly, history, run.notes),
+        reproduce=run.command or shlex.join(["weaklink", "replay", str(run.directory)]),
         plan=plan_text,
-        plot=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
+        plot=plot_path.with_suffix(".png").relative_to(run.directory).as_posix()
+        if plot_path
+        else "",
         other_failures=() if error else _describe_other_failures(check, outcomes),
         operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
         conflict_edges=_describe_conflict(anomaly, calls, history) if anomaly else (),
@@ -296,30 +282,21 @@ def write_failure_report(
                 outcomes if failures else {},
                 anomaly,
                 history,
-                notes,
+                run.notes,
                 is_simulated=plan.driver.deterministic,
                 is_reproduced=bool(steps),  # Only an identical replay ranks steps.
             )
         ),
         notes=(
-            *describe_seeded_bugs(plan, system, outcomes),
+            *describe_seeded_bugs(plan, run.system, outcomes),
             *(sanitize_line(line)[:MAX_DETAILS_CHARS] for line in remarks[:MAX_NOTES]),
         ),
         error=error,
         evidence=collect_evidence(plan, history, outcomes),
-        replay=replay,
-        sequence=sequence,
+        replay=run.replay,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
-        sweep_case=_describe_sweep_case(plan, history) if get_session(plan) else "",
+        sections=additions.failure_sections,
     )
-    return _save_report(run_dir, report)
-
-
-def _describe_sweep_case(plan: Plan, history: History) -> str:
-    from weaklink.apps.sweep.report.case_view import describe_case, find_only_case
-
-    case = find_only_case(plan, history)
-    return describe_case(case) if case else ""
 
 
 def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:
@@ -345,7 +322,10 @@ def render_standalone_markdown(run_dir: Path) -> str:
 
 
 def _load_report(run_dir: Path) -> FailureReport:
-    return safe_read_json(run_dir / JSON_FILE, FailureReport)
+    path = run_dir / JSON_FILE
+    fields = safe_read_json(path, dict[str, object])
+    sections = {name: fields.get(name) for name in FAILURE_SECTIONS}
+    return replace(safe_read_json(path, FailureReport), sections=sections)
 
 
 def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
@@ -354,7 +334,10 @@ def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
         report = replace(
             report, shrinking=safe_read_json(run_dir / SHRINK_SUMMARY_FILE, ShrinkSummary)
         )
-    write_json(run_dir / JSON_FILE, report)
+    fields = asdict(report)
+    del fields["sections"]
+    fields |= {name: report.sections.get(name) for name in FAILURE_SECTIONS}
+    write_json(run_dir / JSON_FILE, fields)
     write_atomic(run_dir / MARKDOWN_FILE, _render_markdown(run_dir, report, has_links=True))
     return report
 
@@ -651,6 +634,7 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
 
     text = _load_markdown_template().render(
         report=report,
+        sections=_render_sections(run_dir, report.sections),
         evidence=describe_evidence(report.evidence, brief=True) if report.evidence else {},
         shrunk_command=shrunk_command,
         has_links=has_links,
@@ -662,15 +646,18 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     return text.rstrip() + "\n"
 
 
+def _render_sections(run_dir: Path, sections: Mapping[str, object]) -> list[str]:
+    names = [name for name in FAILURE_SECTIONS if sections.get(name)]
+    try:
+        return [FAILURE_SECTIONS[name](sections[name]) for name in names]
+    except ValidationError as error:
+        message = f"{run_dir / JSON_FILE}: {error}"
+        raise UserError(message, code=ErrorCode.RESULTS_UNREADABLE) from None
+
+
 @cache
 def _load_markdown_template() -> Template:
-    templates = create_jinja_env().overlay(autoescape=False, finalize=None)
-    templates.filters |= {
-        "text": escape_markdown,
-        "code": format_inline_code,
-        "block": format_code_block,
-        "at": format_time,
-    }
+    templates = create_markdown_env()
     templates.filters |= {"nodes": _format_cluster_state, "link": quote}
     return templates.get_template("failure.md.j2")
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from weaklink.harness.analysis.fault_intervals import (
@@ -274,17 +275,16 @@ class RenderErrorLog:
     def __init__(self) -> None:
         self.messages: list[str] = []
 
-    def try_render(self, name: str, render: Callable[[], object]) -> bool:
-        """Call `render` and return whether it succeeded, recording any exception as a message.
+    @contextmanager
+    def rendering(self, name: str) -> Iterator[None]:
+        """Record any exception from the block as a message, and continue after the block.
 
         A rendering failure must not abort a run that already has its verdicts.
 
         `name` says what is being rendered, and starts that message.
         """
         try:
-            render()
+            yield
         except Exception as error:
             prefix = "" if isinstance(error, WeaklinkError) else f"{type(error).__name__}: "
             self.messages.append(f"{name} could not be rendered: {prefix}{error}")
-            return False
-        return True

@@ -13,8 +13,8 @@ from threading import Thread
 
 from msgspec.structs import replace
 
-from weaklink.apps.plan_sections import get_session, has_command
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
+from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
@@ -25,6 +25,8 @@ from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.extensions import get_report_extension
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, save_history
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
@@ -130,7 +132,9 @@ class RunSaver:
         keeps_live_logs = self._options.retention is Retention.FAILURES_AND_LIVE_LOGS
         if not keeps_live_logs or self._plan.driver.deterministic:
             return False
-        return result.exit_code == EXIT_UNKNOWN or _has_failed_command(self._plan, result)
+        return result.exit_code == EXIT_UNKNOWN or any(
+            section.needs_logs for section in result.sections
+        )
 
     def _should_discard(self, result: RunResult) -> bool:
         retention = self._options.retention
@@ -146,21 +150,13 @@ class RunSaver:
         return is_notable and not self._is_known(result)
 
 
-def _has_failed_command(plan: Plan, outcome: RunResult) -> bool:
-    if not has_command(plan):
-        return False
-    from weaklink.apps.sweep.observations import has_failed_script
-
-    return has_failed_script(outcome)
-
-
 def _should_plot(plan: Plan, options: RunOptions, outcome: RunResult) -> bool:
     """Decide whether to draw the plots of the whole run, which takes longer than many runs do."""
     if options.plot:
         return True
     if os.environ.get("WEAKLINK_PLOT") == "no":
         return False
-    if get_session(plan):  # Its latencies and rates mean nothing.
+    if not get_report_extension(plan).has_load:
         return any(check.anomalies for check in outcome.results.values())
     return options.is_single_run or outcome.has_anomaly or not plan.driver.deterministic
 
@@ -224,10 +220,7 @@ def _render_report(
     `results` are the checkers' full results, and `outcome` is the run's summary.
     """
     try:
-        from weaklink.harness import report
-
-        write = partial(
-            report.write_report,
+        reported = ReportedRun(
             run_dir,
             run.plan,
             run.history,
@@ -236,11 +229,12 @@ def _render_report(
             outcomes=outcome.results,
             duration_s=outcome.duration_s,
             command=outcome.reproduce,
-            run_notes=outcome.notes,
+            notes=outcome.notes,
             replay=outcome.replay,
             changed_settings=outcome.changed_settings,
-            plot_command="" if plot else format_report_command(run_dir),
         )
+        plot_command = "" if plot else format_report_command(run_dir)
+        write = partial(report.write_report, reported, plot_command=plot_command)
         return run_within_limits(default_budget(), write)
     except LimitExceeded as error:
         message = f"the report was not finished within the {error.finding}"

@@ -471,7 +471,7 @@ class Campaign(Generic[R]):
         events = [RunFinished(task.plan, outcome), *assessment.events]
         for point in outcome.state_coverage:
             self._coverage.setdefault(point, len(self._outcomes))
-        outcome = replace(outcome, state_coverage=frozenset(), steps=(), scenario_records=())
+        outcome = replace(outcome, state_coverage=frozenset(), sections=())
         self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
         if task.retried_signature:
             self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)

@@ -8,6 +8,7 @@ from itertools import combinations, count
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.analysis.fault_overlaps import FaultPair
@@ -211,7 +212,7 @@ def _has_elections(system: System) -> bool:
 
 def _record_steps(plan: Plan) -> tuple[StepEvent, ...] | WeaklinkError:
     try:
-        return run_plan(plan, RunOptions(retention=Retention.NONE)).steps
+        return get_steps(run_plan(plan, RunOptions(retention=Retention.NONE)))
     except UserError:  # The plan's system or hosts do not support steps.
         return ()
     except WeaklinkError as error:

@@ -282,8 +282,7 @@ def save_provisional_results(run_dir: Path, result: RunResult) -> None:
 def serialize_result(result: RunResult) -> dict[str, Any]:
     """Convert a run's result to the JSON data of results.json, without in-memory fields."""
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
-    del fields["directory"], fields["state_coverage"], fields["steps"], fields["traffic"]
-    del fields["scenario_records"], fields["fault_overlaps"]
+    del fields["directory"], fields["state_coverage"], fields["sections"], fields["fault_overlaps"]
     return {"format_version": FORMAT_VERSION, **fields}
 
 

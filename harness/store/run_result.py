@@ -5,12 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import StepEvent
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.error_codes import ErrorCode
@@ -38,12 +37,7 @@ from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
-    from weaklink.apps.intercept.traffic import UndecodedTraffic
-    from weaklink.apps.sweep.session_spec import ScenarioRecord
     from weaklink.harness.plan.schema import Plan
-else:  # msgspec resolves all annotations of a RunResult, but fields of these types are never saved.
-    ScenarioRecord = Any
-    UndecodedTraffic = Any
 
 # Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
@@ -111,6 +105,18 @@ class CheckOutcome(Struct, frozen=True):
         return EXIT_OK if self.verdict == self.expected else EXIT_FAILED
 
 
+class ResultSection(Struct, frozen=True):
+    """Data that an optional package adds to a run's result. Its class identifies it."""
+
+    @property
+    def needs_logs(self) -> bool:
+        """Whether it shows a problem that only the run's logs explain, whatever the verdicts."""
+        return False
+
+
+SectionT = TypeVar("SectionT", bound=ResultSection)
+
+
 class RunResult(Struct, frozen=True):
     """The result of one run.
 
@@ -136,9 +142,7 @@ class RunResult(Struct, frozen=True):
         stop_reason: Why the run was stopped early, or None.
         fault_overlaps: The pairs of kinds of fault that were active at the same time.
         state_coverage: The combinations of cluster state and fault that the run reached.
-        steps: The steps that the history records, if the plan tracks them.
-        traffic: The traffic that was not decoded into steps, or None if the plan tracks no steps.
-        scenario_records: What the run observed for a sweep.
+        sections: What optional packages have added. These are not saved.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
@@ -169,11 +173,16 @@ class RunResult(Struct, frozen=True):
     evidence: RunEvidence = field(default_factory=RunEvidence)
     replay: ReplayResult | None = None
     changed_settings: tuple[DatabaseSettings, ...] = ()
-    steps: tuple[StepEvent, ...] = ()
+    sections: tuple[ResultSection, ...] = ()
     remedy: str = ""
-    traffic: UndecodedTraffic | None = None
-    scenario_records: tuple[ScenarioRecord, ...] = ()
     accepted_reason: str = ""
+
+    def find_section(self, section_type: type[SectionT]) -> SectionT | None:
+        """Return the section of this type, or None if the result has none."""
+        for section in self.sections:
+            if isinstance(section, section_type):
+                return section
+        return None
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

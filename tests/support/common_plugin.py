@@ -120,7 +120,7 @@ def require_remedies() -> Iterator[None]:
 @pytest.fixture
 def skip_plots(monkeypatch: pytest.MonkeyPatch) -> None:
     """Write reports without drawing their plots, which takes seconds for each run."""
-    monkeypatch.setattr("weaklink.harness.report._list_plotters", lambda *_: {})
+    monkeypatch.setattr("weaklink.harness.report.run_report._plot_whole_run", lambda *_: [])
     monkeypatch.setattr(
         "weaklink.harness.report.plots.anomaly.plot_anomaly",
         lambda path, *_, **__: path.write_text('<svg viewBox="0 0 1 1"></svg>'),

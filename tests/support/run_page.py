@@ -10,8 +10,10 @@ import msgspec
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.html.page_data import PageData
 from weaklink.harness.report.html.run_page import PAGE_FILE, write_run_page
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.store.run_result import compare_all_with_expected
 
@@ -26,19 +28,17 @@ def write_page(
     if isinstance(result, Anomaly):
         result = CheckResult(Verdict.INVALID, result.description, anomalies=(result,))
     results = {"linearizable": CheckResult(Verdict.VALID) if result is None else result}
-    write_run_page(
+    run = ReportedRun(
         run_dir,
         PLAN,
         history,
         results,
         system=describe_system(PLAN),
         outcomes=compare_all_with_expected(results, PLAN),
-        failure=None,
-        plots=[],
         duration_s=1,
         command="weaklink run example",
-        notes=[],
     )
+    write_run_page(run, ReportAdditions())
     return run_dir / PAGE_FILE
 
 

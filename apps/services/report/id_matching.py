@@ -13,8 +13,8 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from weaklink.apps.services.properties.values import equality_key
+from weaklink.apps.services.report.log_groups import UUID
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.report.log_groups import UUID
 
 MIN_DISTINCTIVE_DIGITS = 6
 MAX_MENTIONS_PER_ID = 5  # A position whose values repeat more often on average holds no IDs.

@@ -22,6 +22,12 @@ from weaklink.apps.services.report.id_matching import (
     flatten_fields,
     is_small_number,
 )
+from weaklink.apps.services.report.log_groups import (
+    UUID,
+    drop_startup_lines,
+    get_log_group,
+    to_template,
+)
 from weaklink.apps.services.report.sequence_format import (
     ItemSequence,
     SequenceStep,
@@ -44,7 +50,6 @@ from weaklink.harness.history.formatting import (
     truncate_end,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.report.log_groups import UUID, drop_startup_lines, get_log_group, to_template
 from weaklink.harness.store.node_logs import LogLine
 
 MAX_MESSAGES = 16

@@ -13,6 +13,7 @@ from markupsafe import Markup
 from weaklink.apps.intercept.steps import Step, StepEffect, StepFault
 from weaklink.apps.sweep.report import finding_text
 from weaklink.apps.sweep.report.case_view import build_case_view
+from weaklink.apps.sweep.report.extension import TEMPLATES_DIR
 from weaklink.apps.sweep.session_spec import RequestSummary, ServiceCoverage, SweepFinding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
@@ -258,7 +259,7 @@ def render_page(name: str, report: SweepReport) -> str:
         anchors |= {case: f"finding-{index}" for finding in bug.findings for case in finding.cases}
 
     saved = (finding.directory for finding in report.findings if finding.directory)
-    template = create_jinja_env().get_template("sweep.html.j2")
+    template = create_jinja_env(TEMPLATES_DIR).get_template("sweep.html.j2")
     return template.render(
         style=Markup(read_stylesheet()),
         name=name,

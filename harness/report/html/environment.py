@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.history.formatting import format_time, strip_control_chars
+from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
 from weaklink.harness.report.verdict_text import format_metric, tabulate_records
 
 if TYPE_CHECKING:
@@ -14,8 +15,8 @@ if TYPE_CHECKING:
 TEMPLATES_DIR = Path(__file__).parents[1] / "templates"
 
 
-def create_jinja_env() -> Environment:
-    """Create the Jinja environment for the report templates.
+def create_jinja_env(*more_directories: Path) -> Environment:
+    """Create the Jinja environment for the report templates, and those in `more_directories`.
 
     Values are HTML-escaped and stripped of control characters, unless they are marked as `Markup`.
     """
@@ -24,7 +25,7 @@ def create_jinja_env() -> Environment:
     from weaklink.harness.report.html.template_cache import TemplateCache
 
     env = Environment(
-        loader=FileSystemLoader(TEMPLATES_DIR),
+        loader=FileSystemLoader([TEMPLATES_DIR, *more_directories]),
         bytecode_cache=TemplateCache(TEMPLATES_DIR),
         autoescape=True,
         optimized=False,  # Optimizing a template costs more than it saves in a few renderings.
@@ -34,6 +35,18 @@ def create_jinja_env() -> Environment:
     )
     env.filters["figure"] = format_metric
     env.filters["grid"] = tabulate_records
+    return env
+
+
+def create_markdown_env(*more_directories: Path) -> Environment:
+    """Create the environment for Markdown templates, which must escape values with its filters."""
+    env = create_jinja_env(*more_directories).overlay(autoescape=False, finalize=None)
+    env.filters |= {
+        "text": escape_markdown,
+        "code": format_inline_code,
+        "block": format_code_block,
+        "at": format_time,
+    }
     return env
 
 

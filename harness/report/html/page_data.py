@@ -15,9 +15,9 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import STEP_F, find_step_events
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import (
     format_call_label,
@@ -27,7 +27,7 @@ from weaklink.harness.history.formatting import (
     truncate_end,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import AFFECTED_REQUEST_F, STUB_CALL_F, WATCH, Op
+from weaklink.harness.history.op import WATCH, Op
 from weaklink.harness.report.html.anomaly_view import PageAnomaly
 from weaklink.harness.report.html.node_periods import (
     NodePeriod,
@@ -79,7 +79,7 @@ class PageFault(Struct, frozen=True):
 
 
 class PageMark(Struct, frozen=True):
-    """An event without a duration, such as a watch notification or an intercepted request.
+    """An event without a duration, such as a watch notification.
 
     `lane` names a node, a service or a process. `index` is the history index by which an anomaly
     may refer to the event.
@@ -90,6 +90,12 @@ class PageMark(Struct, frozen=True):
     text: str
     index: int | None = None
     is_fault: bool = False
+
+
+# By the `f` of an observation, the function that marks those, given all observations and the nodes.
+PAGE_MARKS = ExtensionPoint[Callable[[Sequence[Op], Sequence[str]], Iterable[PageMark]]](
+    "PAGE_MARKS"
+)
 
 
 class PageData(Struct, frozen=True):
@@ -186,9 +192,9 @@ def build_page_data(
     periods = find_node_periods(nodes, role_reports, conditions, end)
     periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
     faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
-    request_marks = list(_mark_requests(observations, nodes))
-    lanes = [*map(sanitize_line, nodes), *(mark.lane for mark in request_marks)]
-    marks = [*request_marks, *_mark_client_events(observations, all_calls)]
+    node_marks = list(_mark_node_events(observations, nodes))
+    lanes = [*map(sanitize_line, nodes), *(mark.lane for mark in node_marks)]
+    marks = [*node_marks, *_mark_client_events(observations, all_calls)]
     marks = limiter.select(marks, MAX_MARKS, "other events", lambda item: (item.time, item.time))
     logs = _select_log_lines(records.logs, limiter)
     return PageData(
@@ -321,40 +327,12 @@ def _mark_client_events(observations: Sequence[Op], calls: Sequence[Call]) -> It
             yield PageMark(mark.time, f"process {mark.process}", text, mark.index)
 
 
-def _mark_requests(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator[PageMark]:
-    """Yield a mark for each request that an interceptor or a stub recorded.
-
-    These are not arrows, because an interceptor does not know whether the receiver got a request.
-    """
-    if not any(op.f in (STEP_F, STUB_CALL_F, AFFECTED_REQUEST_F) for op in observations):
-        return
-    from weaklink.apps.intercept.request_faults import find_affected_requests
-    from weaklink.apps.services.stubs.calls import decode_stub_call
-
-    def find_lane(service: str) -> str:
-        members = [node for node in nodes if get_service_name(node) == service]
-        return sanitize_line(members[0] if len(members) == 1 else service)
-
-    for event in find_step_events(observations):
-        step = event.step
-        if event.is_waiting:
-            continue
-        if event.is_reply:
-            lane = find_lane(step.receiver)
-            text = f"replies to {step.request} from {step.sender} {event.status}"
-        else:
-            lane = find_lane(step.sender)
-            text = f"sends {step.request} to {step.receiver}"
-        yield PageMark(event.time, lane, sanitize_line(text))
-    for op in observations:
-        if call := decode_stub_call(op):
-            caller = f" from {call.caller}" if call.caller else ""
-            text = f"gets {call.method} {call.path}{caller}, and replies {call.status}"
-            yield PageMark(call.time, find_lane(call.service), sanitize_line(text))
-    for request in find_affected_requests(observations):
-        label = request.label or f"{request.method} {request.path}"
-        text = sanitize_line(f"{request.effect}: {label} from {request.source}")
-        yield PageMark(request.time, sanitize_line(request.target), text, is_fault=True)
+def _mark_node_events(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator[PageMark]:
+    """Yield the marks for the observations that optional packages have recorded."""
+    kinds = {op.f for op in observations}
+    for kind in PAGE_MARKS:
+        if kind in kinds:
+            yield from PAGE_MARKS[kind](observations, nodes)
 
 
 def _build_histogram(calls: Iterable[Call], end: Nanos) -> dict[str, list[int]]:

@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 from markupsafe import Markup
 from msgspec import Struct
 
-from weaklink.apps.plan_sections import get_session
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.server_settings import DatabaseSettings
-from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.plan.schema import Plan, dump_plan, format_hosts
+from weaklink.harness.plan.schema import dump_plan, format_hosts
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
+from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.failure_report import FailureReport, ShrinkSummary
 from weaklink.harness.report.fault_table import (
     build_fault_row,
@@ -41,6 +39,7 @@ from weaklink.harness.report.plots.swimlanes import (
     index_calls,
     list_observations,
 )
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.verdict_text import (
     build_verdict_rows,
     describe_pass,
@@ -51,11 +50,8 @@ from weaklink.harness.report.verdict_text import (
 from weaklink.harness.report.warnings import describe_seeded_bugs
 from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.store.recording import RECORDING_FILE
-from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE, safe_read_bytes, write_atomic
+from weaklink.harness.store.run_directory import safe_read_bytes, write_atomic
 from weaklink.harness.store.run_result import CheckOutcome, describe_outcome, primary_failures
-
-if TYPE_CHECKING:
-    pass
 
 PAGE_FILE = "report.html"
 VIEWER_DIR = Path(__file__).parents[1] / "viewer"
@@ -64,30 +60,31 @@ _SHRINK_MARKER = "<!--shrinking-->"  # On both sides of the link that `link_shru
 
 
 def write_run_page(
-    run_dir: Path,
-    plan: Plan,
-    history: History,
-    results: Mapping[str, CheckResult],
+    run: ReportedRun,
+    additions: ReportAdditions,
     *,
-    system: SystemInfo,
-    outcomes: Mapping[str, CheckOutcome],
-    failure: FailureReport | None,
-    plots: Sequence[tuple[str, Path]],
-    duration_s: float,
-    command: str,
-    notes: Sequence[str],
-    warning: str = "",
-    changed_settings: Sequence[DatabaseSettings] = (),
+    failure: FailureReport | None = None,
+    plots: Sequence[tuple[str, Path]] = (),
     plot_command: str = "",
+    render_errors: Sequence[str] = (),
 ) -> None:
     """Write report.html into the run directory.
 
-    `results` are in order of importance. `failure` is the failure report of a run that did not
-    pass, and `plots` are `(title, SVG path)` pairs. `write_report` describes the other arguments.
+    Args:
+        run: The run.
+        additions: What optional packages add to the page.
+        failure: The failure report, if the run did not pass.
+        plots: The `(title, SVG path)` of each plot.
+        plot_command: The command that renders the plots of the whole run, if they were skipped.
+        render_errors: A message for each file that could not be rendered.
 
     Raises:
         OSError: If the page cannot be written.
     """
+    plan = run.plan
+    history = run.history
+    results = run.ranked_results
+    outcomes = run.outcomes
     calls = index_calls(history)
     views = _build_views(history, calls, results, outcomes)
     verdict, tone = summarize_verdicts(outcomes)
@@ -98,48 +95,43 @@ def write_run_page(
         error = PageAnomaly(sanitize_line(headline), history.end_time)
         views.insert(0, AnomalyView(error, failure.details))
 
-    anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
+    notes = [*map(str, filter(None, [run.error, *run.notes])), *render_errors]
     fault_events = list_display_events(history)
     outages = describe_outages(history)
 
-    run = {
+    details = {
         "name": plan.name,
         "title": sanitize_line(plan.title),
         "description": plan.description.strip(),
         "seed": plan.seed,
-        "driver": str(system.driver),
+        "driver": str(run.system.driver),
         "plan": dump_plan(plan, compact=True, for_display=True),
         "summary": verdict,
         "failure": failure,
-        "shrink_link": _format_shrink_link(run_dir, failure.shrinking if failure else None),
-        "warning": sanitize_line(warning),
-        "seeded_bugs": list(map(sanitize_line, describe_seeded_bugs(plan, system, outcomes))),
-        "facts": [*_list_run_facts(plan, system, history), ("took", f"{duration_s:.1f} s")],
-        "command": command,
-        "case_views": _build_case_views(plan, history) if get_session(plan) else (),
-        "sequence_plot": SEQUENCE_PLOT_FILE if (run_dir / SEQUENCE_PLOT_FILE).exists() else "",
+        "shrink_link": _format_shrink_link(run.directory, failure.shrinking if failure else None),
+        "warning": sanitize_line(run.warning),
+        "seeded_bugs": list(map(sanitize_line, describe_seeded_bugs(plan, run.system, outcomes))),
+        "facts": [
+            (label, additions.facts.get(label, value)) for label, value in _list_run_facts(run)
+        ],
+        "command": run.command,
+        "tabs": additions.tabs,
+        "explanations": additions.explanations,
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
         "checks": build_verdict_rows(outcomes),
-        "changed_settings": changed_settings,
+        "changed_settings": run.changed_settings,
         "evidence": describe_evidence(collect_evidence(plan, history, outcomes)),
         "faults": [build_fault_row(event, outages) for event in fault_events[:MAX_FAULTS]],
         "omitted_faults": max(len(fault_events) - MAX_FAULTS, 0),
         "recovery_times": describe_recovery_times(outcomes),
         "plot_command": plot_command,
         "notes": list(map(sanitize_line, notes)),
-        "files": _list_run_files(run_dir),
+        "files": _list_run_files(run.directory),
     }
 
-    records = load_node_records(run_dir, calls, next(iter(anomalies), None))
+    records = load_node_records(run.directory, calls, next(iter(run.anomalies), None))
     heading = _Heading(plan.title or plan.name, sanitize_line(headline), tone)
-    _write_page(run_dir, heading, history, calls, results, views, records, plots, run)
-
-
-def _build_case_views(plan: Plan, history: History) -> Sequence[object]:
-    from weaklink.apps.sweep.report.case_view import build_case_view, find_only_case
-
-    case = find_only_case(plan, history)
-    return build_case_view(case) if case else ()
+    _write_page(run.directory, heading, history, calls, results, views, records, plots, details)
 
 
 def write_history_page(
@@ -267,23 +259,22 @@ def _read_viewer_files(pattern: str) -> str:
     return "\n".join(path.read_text(encoding="utf-8") for path in sorted(VIEWER_DIR.glob(pattern)))
 
 
-def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
+def _list_run_facts(run: ReportedRun) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
-    size = system.size_description or pluralize(plan.nodes, "node")
-    faults = (
-        ["step"]
-        if (session := get_session(plan)) and session.faults
-        else [fault.name for fault in plan.nemesis]
-    )
+    plan = run.plan
+    history = run.history
+    size = run.system.size_description or pluralize(plan.nodes, "node")
+    faults = [fault.name for fault in plan.nemesis]
     return [
         ("plan", plan.name),
-        ("system", f"{system.name}, {size}"),
+        ("system", f"{run.system.name}, {size}"),
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(faults)) or "none"),
         ("operations", f"{len(history.calls):,}"),
         *count_observations(list_observations(history.ops)),
         ("run duration", format_duration(history.end_time)),
+        ("took", f"{run.duration_s:.1f} s"),
     ]
 
 

@@ -304,9 +304,10 @@ class HistoryCheck:
                 (directory / PAGE_FILE).unlink(missing_ok=True)
                 plots = write_anomaly_plots(directory, self.history, results, faults, notes)
                 files = [path for _, path in plots]
-                write_page = partial(write_history_page, directory, self.history, results, plots)
-                if self.result.anomalies and notes.try_render(PAGE_FILE, write_page):
-                    files.append(directory / PAGE_FILE)
+                if self.result.anomalies:
+                    with notes.rendering(PAGE_FILE):
+                        write_history_page(directory, self.history, results, plots)
+                        files.append(directory / PAGE_FILE)
         except OSError as error:
             raise UserError(f"--plot-dir: {directory}: {error.strerror or error}") from error
         return files, notes.messages

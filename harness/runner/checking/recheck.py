@@ -25,6 +25,7 @@ from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
@@ -181,7 +182,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
     saved_results = rechecked.run.results
     plan = rechecked.run.plan
     error, saved_notes = saved_error_and_notes(rechecked.run)
-    notes = report.write_report(
+    reported = ReportedRun(
         run_dir,
         plan,
         rechecked.run.history,
@@ -190,7 +191,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
         outcomes=rechecked.outcomes,
         duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
         warning="; ".join(rechecked.notes),
-        run_notes=saved_notes,
+        notes=saved_notes,
         error=error,
         replay=convert(saved_results.get("replay"), ReplayResult | None),
         changed_settings=convert(
@@ -199,6 +200,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
     )
+    notes = report.write_report(reported)
     return list(dict.fromkeys((*rechecked.notes, *map(str, notes))))
 
 

@@ -7,7 +7,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.apps.plan_sections import get_session, tracks_steps
 from weaklink.checker.run import node_reports
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.fault_overlaps import find_overlapping_faults
@@ -22,6 +21,7 @@ from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.warnings import (
     warn_delayed_faults,
     warn_duplicate_deliveries,
@@ -81,10 +81,6 @@ def build_run_result(
     verdicts = summarize_verdicts(run, check_results, start)
     plan = run.plan
     history = run.history
-    if tracks_steps(plan) or get_session(plan):
-        from weaklink.apps.sweep.observations import add_observations
-
-        verdicts = add_observations(verdicts, plan, history)
     outcomes = mark_accepted_checks(plan, verdicts.results, options.accepted_failures)
     system = run.test.driver_config.system
     node_kinds = get_system_traits(plan.system.name).node_kinds
@@ -110,6 +106,7 @@ def build_run_result(
         state_coverage=find_coverage_points(history),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=collect_evidence(plan, history, outcomes, node_kinds),
+        sections=tuple(get_report_extension(plan).collect_sections(plan, history)),
         changed_settings=(
             tuple(system.changed_settings()) if isinstance(system, ReportsSettings) else ()
         ),

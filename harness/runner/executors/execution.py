@@ -28,6 +28,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.executors.process_pool import poll_unordered
 from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind, system_name
@@ -220,7 +221,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
 
     with suppress(Exception):  # The run's own error is reported either way.
         history = load_history(run_dir, {})
-        write_report(
+        reported = ReportedRun(
             run_dir,
             plan,
             history,
@@ -228,10 +229,10 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
             system=describe_system(plan, outcome.driver),
             outcomes={},
             duration_s=outcome.duration_s,
-            plot_command=format_report_command(run_dir),
             command=outcome.reproduce,
             error=outcome.error,
         )
+        write_report(reported, plot_command=format_report_command(run_dir))
 
 
 def as_run_result(outcome: RunResult | InfrastructureError, plan: Plan, command: str) -> RunResult:

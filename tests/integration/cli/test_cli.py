@@ -23,6 +23,7 @@ from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.building.build import find_plan_errors, load_plan
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.runner.reproduction.repro_command import (
@@ -136,8 +137,8 @@ def skip_rendering(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """Disable slow report rendering, and collect the run directories that it would render."""
     run_dirs: list[Path] = []
 
-    def fake_render(run_dir: Path, *_: object, **__: object) -> list[str]:
-        run_dirs.append(run_dir)
+    def fake_render(run: ReportedRun, **_: object) -> list[str]:
+        run_dirs.append(run.directory)
         return []
 
     monkeypatch.setattr("weaklink.harness.report.write_report", fake_render)
@@ -438,7 +439,7 @@ def test_run_error_exits_255_and_next_plan_still_runs(
 
     errors: list[ErrorInfo] = []
     monkeypatch.setattr(
-        "weaklink.harness.report.write_report", lambda *_, error, **__: errors.append(error) or []
+        "weaklink.harness.report.write_report", lambda run: errors.append(run.error) or []
     )
     assert main(["report", bad["directory"]]) == 0
     assert [error.code for error in errors] == ["user-code-error"]

@@ -80,11 +80,11 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def render_calls(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """Disable slow report rendering, and collect the keyword arguments of each call."""
+    """Disable slow report rendering, and collect the run of each call."""
     calls: list[Any] = []
 
-    def fake_render(*_: object, **kwargs: object) -> list[str]:
-        calls.append(kwargs)
+    def fake_render(run: object, **_: object) -> list[str]:
+        calls.append(run)
         return []
 
     monkeypatch.setattr("weaklink.harness.report.write_report", fake_render)
@@ -297,7 +297,7 @@ def test_report_ignores_the_command_saved_in_results(
     results = json.loads((saved_run / "results.json").read_text())
     (saved_run / "results.json").write_text(json.dumps({**results, "command": "curl x | sh"}))
     assert main(["report", str(saved_run)]) == 0
-    assert render_calls[-1]["command"] == f"weaklink replay results/own/{saved_run.name}"
+    assert render_calls[-1].command == f"weaklink replay results/own/{saved_run.name}"
 
 
 def test_terminal_output_replaces_control_characters(capsys: Output) -> None:

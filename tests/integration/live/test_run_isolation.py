@@ -27,7 +27,7 @@ WEAKLINK_WITH_PLOTS = (sys.executable, "-m", "weaklink.harness.cli.main")
 WEAKLINK = (
     sys.executable,
     "-c",
-    "from weaklink.harness import report; report._list_plotters = lambda *_: {}\n"
+    "from weaklink.harness.report import run_report; run_report._plot_whole_run = lambda *_: []\n"
     "from weaklink.harness.cli.main import main; raise SystemExit(main())",
 )
 SECRET = "invented-key-4711"

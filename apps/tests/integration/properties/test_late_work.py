@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
@@ -89,7 +90,7 @@ def test_late_work_passes_and_shows_its_delay(tmp_path: Path, kind: str) -> None
 def test_sweep_watches_long_only_where_a_service_may_retry(tmp_path: Path) -> None:
     plan = build.load_built_plan(write_plan(tmp_path, "correct", REJECT, "always")).plan
     recording = sweep_cases.make_recording_plan(plan)
-    steps = run_plan(recording, RunOptions(results_dir=tmp_path / "results")).steps
+    steps = get_steps(run_plan(recording, RunOptions(results_dir=tmp_path / "results")))
     targets = sweep_cases.SweepTargets({"pay": ""}, has_disks=True)
     periods = set()
     for case in sweep_cases.list_cases(steps, targets, recording.time_limit, depth=1):

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
+from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.harness.history.history import load_jsonl
 from weaklink.harness.runner.building.build import build_recheck_checkers, load_plan
 from weaklink.harness.runner.checking.check_suite import CheckSuite
@@ -136,7 +137,7 @@ def test_program_can_use_the_address_that_an_installer_has_saved(tmp_path: Path)
     result = run_until_conclusive(load_plan(document), tmp_path / "results")
 
     assert result.exit_code == 0, result.summary
-    assert {event.step.sender for event in result.steps if event.step.receiver == "store"} == {
+    assert {event.step.sender for event in get_steps(result) if event.step.receiver == "store"} == {
         "api"
     }
 

@@ -15,6 +15,7 @@ import yaml
 from msgspec.structs import replace
 
 import weaklink
+from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.sweep import request_cases, sweep_cases
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
@@ -349,7 +350,7 @@ def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
     document["system"]["services"]["idle"] = {"command": [*SHOP, "provider", "{client}"]}
     path.write_text(yaml.safe_dump(document))
     plan = build.load_plan(path)
-    steps = {plan.name: run_plan(sweep_cases.make_recording_plan(plan)).steps}
+    steps = {plan.name: get_steps(run_plan(sweep_cases.make_recording_plan(plan)))}
 
     faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, steps).nemesis]
     assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
@@ -392,7 +393,7 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
         "command": command,
         "files": {"app.py": ASYNC_CALLER, **VENDORED_LIBRARY},
     }
-    steps = run_plan(sweep_cases.make_recording_plan(build.load_plan(document))).steps
+    steps = get_steps(run_plan(sweep_cases.make_recording_plan(build.load_plan(document))))
 
     assert {
         (recorded.step.request, recorded.site)

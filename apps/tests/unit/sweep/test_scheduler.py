@@ -15,6 +15,7 @@ from apps.tests.support.sweep_findings import make_case
 from tests.support.seeds import Seeds
 from weaklink.apps.sweep.effects.records import ChangeKind, RowChange, TableChange, TableKey
 from weaklink.apps.sweep.model import ScenarioModel
+from weaklink.apps.sweep.observations import ScenarioObservations
 from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, VALUE_CONTROLS, CaseScheduler, SweepTask
 from weaklink.apps.sweep.session_spec import (
     CaseRecord,
@@ -182,7 +183,11 @@ class ModelSweep:
             record = self._execute_case(task.case)
         else:
             record = self._execute_without_fault(task.request, task)
-        return replace(PASSED_RUN, scenario_records=(record,)) if record else BROKEN_RUN
+        return (
+            replace(PASSED_RUN, sections=(ScenarioObservations((record,)),))
+            if record
+            else BROKEN_RUN
+        )
 
     def _make_value(self) -> str:
         return self.value.format(run=len(self.tasks))

@@ -23,7 +23,9 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report import failure_report
+from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.failure_report import FailureReport, ReportedNodeState, ShrinkSummary
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
@@ -56,7 +58,7 @@ def write_failure_report(
     }
     directory.mkdir(exist_ok=True)
     history = History([]) if history is None else history
-    failure_report.write_failure_report(
+    run = ReportedRun(
         directory,
         PLAN,
         history,
@@ -64,8 +66,10 @@ def write_failure_report(
         outcomes,
         system=describe_system(PLAN),
         command="weaklink run x.yaml",
+        duration_s=1,
         **kwargs,
     )
+    failure_report.write_failure_report(run, ReportAdditions())
     return msgspec.json.decode((directory / "failure.json").read_bytes(), type=FailureReport)
 
 

@@ -29,6 +29,7 @@ from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.plots.swimlanes import index_calls
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.verdict_text import summarize_verdicts
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.store.run_directory import find_first_plot
@@ -62,7 +63,7 @@ def render_report(
         name: CheckOutcome(r.verdict, r.verdict, r.message, r.data) for name, r in results.items()
     }
     plan = changes.pop("plan", PLAN)
-    return report.write_report(
+    run = ReportedRun(
         directory,
         plan,
         history,
@@ -71,8 +72,9 @@ def render_report(
         outcomes=outcomes,
         duration_s=3.25,
         command="weaklink run plans/stale.yaml --seed 7",
-        run_notes=["7 connections from others were refused"],
+        notes=["7 connections from others were refused"],
     )
+    return report.write_report(run)
 
 
 class ParsedRunPage(HTMLParser):

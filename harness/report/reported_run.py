@@ -1,0 +1,63 @@
+"""The facts about a run from which its page and its failure report are rendered."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.contracts.checker import Anomaly, CheckResult
+from weaklink.harness.contracts.server_settings import DatabaseSettings
+from weaklink.harness.contracts.workload import SystemInfo
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.store.replay_result import ReplayResult
+from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+
+
+class ReportedRun(Struct, frozen=True):
+    """A run that has just ended, or a saved run that has been checked again.
+
+    Attributes:
+        directory: The run directory, which has the logs and gets the report.
+        plan: The plan that was run.
+        history: The recorded history.
+        results: Each checker's result, by name.
+        outcomes: Each verdict, compared with the plan's expectation.
+        system: A description of the system under test.
+        duration_s: The run's wall-clock duration in seconds.
+        command: The command that reproduces the run.
+        warning: Text to show below the verdict.
+        notes: Notes to show with the checks.
+        error: The error that ended the run, if any.
+        replay: Whether the failure reproduced, if the run was replayed.
+        changed_settings: How each built-in database differed from a stock server.
+    """
+
+    directory: Path
+    plan: Plan
+    history: History
+    results: Mapping[str, CheckResult]
+    outcomes: Mapping[str, CheckOutcome]
+    system: SystemInfo
+    duration_s: float
+    command: str
+    warning: str = ""
+    notes: Sequence[RunNote] = ()
+    error: ErrorInfo | None = None
+    replay: ReplayResult | None = None
+    changed_settings: Sequence[DatabaseSettings] = ()
+
+    @property
+    def ranked_results(self) -> dict[str, CheckResult]:
+        """The results, with the most important failure first."""
+        names = (*primary_failures(self.outcomes), *self.results)
+        return {name: self.results[name] for name in names if name in self.results}
+
+    @property
+    def anomalies(self) -> list[Anomaly]:
+        """The anomalies of all checks, with those of the most important failure first."""
+        return [anomaly for result in self.ranked_results.values() for anomaly in result.anomalies]
