@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
-from typing import Protocol
 
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.options import OptionError, Options
@@ -14,7 +14,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import Plan
 
 
-class DriverProvider(Protocol):
+class DriverProvider(ABC):
     """Creates one kind of driver, and validates its options.
 
     Attributes:
@@ -23,17 +23,17 @@ class DriverProvider(Protocol):
 
     options: type[Options]
 
+    @abstractmethod
     def check_options(self, plan: Plan, system: System) -> Iterator[OptionError]:
         """Yield an error for each option of only this driver that cannot apply to `system`."""
-        ...
 
+    @abstractmethod
     def create_driver(self, plan: Plan) -> Driver:
         """Return the driver for one run of a plan."""
-        ...
 
+    @abstractmethod
     def prepare_replay(self, causes: Collection[NoteCode]) -> None:
         """Discard any cached state that would hide these causes of nondeterminism in a replay."""
-        ...
 
 
 DRIVER_PROVIDERS = ExtensionPoint[DriverProvider]("DRIVER_PROVIDERS")  # By `DriverKind`.
