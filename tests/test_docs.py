@@ -31,6 +31,7 @@ ROOT = Path(__file__).parents[1]
 PAGES = [page for tree in TREES for page in (*tree.glob("*.md"), *tree.glob("docs/**/*.md"))]
 PAGES.append(ROOT / "results/README.md")
 PAGES.remove(ROOT / "CHANGELOG.md")  # It names deprecated commands.
+APPS = ROOT / "apps"  # These tests also pass if it has been removed.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -237,9 +238,19 @@ def test_listings_equal_their_files() -> None:
 
 
 def test_every_tutorial_says_whether_it_needs_a_clone() -> None:
-    for page in ROOT.glob("docs/tutorials/*.md"):
+    for page in (page for page in PAGES if page.parent.name == "tutorials"):
         introduction = page.read_text().partition("\n## ")[0]
         assert "need a clone of the repository" in introduction, page
+
+
+def is_in_removed_package(path: Path) -> bool:
+    return APPS not in TREES and path.resolve().is_relative_to(APPS)
+
+
+def test_harness_pages_do_not_link_to_applications() -> None:
+    """The index has the one link. The harness defines all codes, so one page lists them."""
+    linking = {page.name for page in ROOT.glob("docs/**/*.md") if "../apps/" in page.read_text()}
+    assert linking <= {"README.md", "codes.md", "installation.md", "upgrade.md"}
 
 
 def heading_anchors(page: Path) -> set[str]:
@@ -255,6 +266,8 @@ def test_links_and_images_resolve(page: Path) -> None:
             continue
         file, _, anchor = link.partition("#")
         target = page.parent / file if file else page
+        if is_in_removed_package(target):
+            continue
         assert target.exists(), link
         assert not anchor or anchor in heading_anchors(target), link
 
@@ -263,21 +276,31 @@ def test_paths_mentioned_in_code_and_docs_exist() -> None:
     directories = "harness checker workloads nemesis systems src bench plans tests .github".split()
     files = [
         path
-        for directory in directories
+        for directory in [*directories, *TREES[1:]]
         for path in (ROOT / directory).rglob("*")
         if path.is_file()
     ]
-    path = r"(?<![\w/])(?:docs/[\w./-]+\.(?:md|png|py|yaml)|(?:checker|harness)/[\w/]+\.py)"
+    document = r"(?:apps/)?docs/[\w./-]+\.(?:md|png|py|yaml)"
+    module = r"(?:apps|checker|harness)/[\w/]+\.py"
+    path = rf"(?<![\w/])(?:{document}|{module})"
     assert not [
         f"{file}: {mentioned}"
         for file in [*files, ROOT / "Makefile", *PAGES]
         if file.suffix in (".py", ".yaml", ".yml", ".md", "")
         for mentioned in re.findall(path, file.read_text())
-        if not (ROOT / mentioned).exists()
+        if not any((tree / mentioned).exists() for tree in TREES if file.is_relative_to(tree))
+        if not is_in_removed_package(ROOT / mentioned)
     ]
 
 
-@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "CONTRIBUTING.md"])
+@pytest.mark.parametrize(
+    "page",
+    [
+        str(page.relative_to(ROOT))
+        for page in PAGES
+        if page.stem in ("ARCHITECTURE", "CONTRIBUTING")
+    ],
+)
 def test_contributor_pages_name_only_existing_files(page: str) -> None:
     """A name may be the end of a path, as in `plan/parser.py`."""
     tracked = "".join(f"/{path}/\n" for path in list_tracked_files())
@@ -288,6 +311,7 @@ def test_contributor_pages_name_only_existing_files(page: str) -> None:
         for word in words
         if re.search(r"\w/|\.(py|c|md|toml|txt)$", word)
         and not word.startswith((".venv/", "build/", "results/"))
+        and not is_in_removed_package(ROOT / word)
     ]
     assert paths
     assert [path for path in paths if f"/{path}/" not in tracked] == []

@@ -60,7 +60,7 @@ def format_starter_workload(
 
 def _format_operations(entry: ServiceSummary) -> Iterator[str]:
     yield "workload:"
-    yield "  operations:  # see docs/reference/services.md"
+    yield "  operations:  # see apps/docs/reference/operations.md"
     if entry.server in _PINGS:
         yield f"    ping: {format_flow({**_PINGS[entry.server], 'service': entry.name})}"
     elif not entry.speaks_http:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from pathlib import Path
 
 from docs.site.api_reference import format_api_reference
@@ -16,8 +17,11 @@ SECTIONS = {
     "Explanation": "docs/explanation/**/*.md",
     "Findings": "docs/findings/**/*.md",
     "Benchmarks": "docs/benchmarks/**/*.md",
+    "Applications": "apps/docs/README.md",
     "Project": "*.md",
 }
+# The pages about applications are nested below this one, if they are present.
+APPS_HOME_PAGE = "apps/docs/README"
 API_PAGE = "docs/reference/api"
 GENERATED_MARKER = "<!-- generated: the site replaces the rest of this page -->"
 
@@ -32,6 +36,10 @@ def expand_page(root: Path, name: str, text: str) -> str:
     """
     if name == HOME_PAGE:
         return f"{text}\n{format_navigation(root, text)}"
+    if name == APPS_HOME_PAGE:
+        pages = {*root.glob("apps/*.md"), *root.glob("apps/docs/*/**/*.md")}
+        ordered = _sort_by_links(pages, root / "apps/docs", text)
+        return f"{text}\n{_format_contents(root, 'Applications', ordered)}"
     if name == API_PAGE:
         return text[: text.index(GENERATED_MARKER)] + format_api_reference()
     return text
@@ -42,13 +50,21 @@ def format_navigation(root: Path, home_text: str) -> str:
 
     Pages appear in the order in which the home page links to them. The rest follow by name.
     """
-    root = root.resolve()
-    links = re.findall(r"\]\(([^)#]+\.md)", home_text)
-    linked = [(root / "docs" / link).resolve() for link in links]
     blocks = []
     for title, pattern in SECTIONS.items():
-        pages = sorted(root.glob(pattern))
-        pages.sort(key=lambda page: linked.index(page) if page in linked else len(linked))
-        entries = [f"/{page.relative_to(root).with_suffix('')}" for page in pages]
-        blocks += ["```{toctree}", f":caption: {title}", ":hidden:", "", *entries, "```", ""]
+        if pages := _sort_by_links(root.glob(pattern), root / "docs", home_text):
+            blocks.append(_format_contents(root, title, pages))
     return "\n".join(blocks)
+
+
+def _sort_by_links(pages: Iterable[Path], directory: Path, index_text: str) -> list[Path]:
+    """Sort pages in the order in which an index page in `directory` links to them."""
+    links = re.findall(r"\]\(([^)#]+\.md)", index_text)
+    # An introduction may link to a page before its section does, so the last link counts.
+    positions = {(directory / link).resolve(): index for index, link in enumerate(links)}
+    return sorted(pages, key=lambda page: (positions.get(page.resolve(), len(links)), page))
+
+
+def _format_contents(root: Path, title: str, pages: Iterable[Path]) -> str:
+    entries = [f"/{page.relative_to(root).with_suffix('')}" for page in pages]
+    return "\n".join(["```{toctree}", f":caption: {title}", ":hidden:", "", *entries, "```", ""])

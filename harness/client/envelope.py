@@ -1,6 +1,6 @@
 """Recognize a JSON response that reports an error.
 
-The rules are in docs/reference/services.md. Keys are compared without case and punctuation.
+The rules are in apps/docs/reference/operations.md. Keys are compared without case and punctuation.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Classify the requests of a custom operation, and combine them into its completion.
 
-YAML and Python operations share this module. It implements the table under "Outcomes of
-operations" in docs/reference/services.md. Only the protocol and the plan decide an outcome. A guess
-from a name gives `SUSPECTED_ERROR`, which makes the run unknown.
+YAML and Python operations share this module. It implements the table under "Outcomes of operations"
+in apps/docs/reference/operations.md. Only the protocol and the plan decide an outcome. A guess from
+a name gives `SUSPECTED_ERROR`, which makes the run unknown.
 """
 
 from __future__ import annotations

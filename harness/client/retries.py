@@ -1,6 +1,6 @@
 """The rules for requests that declare `retry_for`. YAML and Python operations share them.
 
-They are under "Retried requests" in docs/reference/services.md.
+They are under "Retried requests" in apps/docs/reference/operations.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Classify the errors of custom operations: each is expected, excused, a question or a violation.
 
-The rules are under "Outcomes of operations" and "Excused errors" in docs/reference/services.md.
+The rules are under "Outcomes of operations" and "Excused errors" in
+apps/docs/reference/operations.md.
 """
 
 from __future__ import annotations

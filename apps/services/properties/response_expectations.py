@@ -1,7 +1,7 @@
 """Validate and evaluate `expect` on the request of an operation.
 
 The response is compared like the result of a property's query. The rules are under "Checking a
-response" in docs/reference/services.md.
+response" in apps/docs/reference/operations.md.
 """
 
 from __future__ import annotations

@@ -9,13 +9,14 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, TREES
 from weaklink.harness.contracts.nemesis import FAULT_ALIASES
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.nemesis import REGISTRY
 
-PAGE = (ROOT / "docs/how-to/fault-cookbook.md").read_text(encoding="utf-8")
+PAGE_PATH = "docs/how-to/fault-cookbook.md"
+PAGE = (ROOT / PAGE_PATH).read_text(encoding="utf-8")
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```yaml\n(.*?)```", re.DOTALL)
 FILES = dict(EXAMPLE_FILE.findall(PAGE))
 PROGRAM_FILE = "kvd-system.yaml"
@@ -34,7 +35,9 @@ def parse_recipe(section: str) -> Recipe:
     return Recipe(file_name, plan, verdicts)
 
 
-RECIPES = [parse_recipe(section) for section in PAGE.split("\n### ")[1:]]
+def load_recipes(tree: Path) -> list[Recipe]:
+    page = (tree / PAGE_PATH).read_text(encoding="utf-8")
+    return [parse_recipe(section) for section in page.split("\n### ")[1:]]
 
 
 def to_marked_param(recipe: Recipe) -> object:
@@ -42,27 +45,32 @@ def to_marked_param(recipe: Recipe) -> object:
     if "system: etcd" in recipe.plan:
         marks = [pytest.mark.real, pytest.mark.live, pytest.mark.needs("system: etcd")]
     elif PROGRAM_FILE in recipe.plan:
-        marks = [pytest.mark.linux]
+        marks = [pytest.mark.real, pytest.mark.live]
     return pytest.param(recipe, id=recipe.file_name, marks=marks)
 
 
 @pytest.mark.quick
 def test_every_fault_has_a_recipe() -> None:
-    plans = "".join(recipe.plan for recipe in RECIPES)
+    plans = "".join(recipe.plan for tree in TREES for recipe in load_recipes(tree))
     covered = set(re.findall(r"fault: ([\w-]+)", plans))
     missing = REGISTRY.keys() - FAULT_ALIASES.keys() - covered
     assert not missing, "add a recipe to docs/how-to/fault-cookbook.md"
 
 
-@pytest.mark.parametrize("recipe", [to_marked_param(recipe) for recipe in RECIPES])
+@pytest.mark.parametrize("recipe", [to_marked_param(recipe) for recipe in load_recipes(ROOT)])
 def test_recipe_applies_its_faults_and_gives_the_stated_verdicts(
     recipe: Recipe, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    shutil.copy(ROOT / "docs/examples/kvd.py", tmp_path)
+    check_recipe(recipe)
+
+
+def check_recipe(recipe: Recipe, *overrides: str) -> None:
+    """Save a recipe and its files in the current directory, and run it."""
+    shutil.copy(ROOT / "docs/examples/kvd.py", ".")
     Path(PROGRAM_FILE).write_text(FILES[PROGRAM_FILE])
     Path(recipe.file_name).write_text(recipe.plan)
-    plan = load_plan(Path(recipe.file_name))
+    plan = load_plan(Path(recipe.file_name), overrides)
 
     result = run_plan(plan)
 

@@ -52,13 +52,14 @@ def test_packet_filter_partitions_but_cannot_disrupt_requests() -> None:
 @pytest.mark.real
 def test_documented_tests_pass_under_xdist(tmp_path: Path) -> None:
     page = (ROOT / "docs/how-to/pytest.md").read_text()
+    page += (ROOT / "apps/docs/how-to/pytest.md").read_text()
     for name, text in re.findall(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", page, re.M | re.S):
         (tmp_path / name).write_text(text)
     environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     result = subprocess.run(
         [*PYTEST, "-n", "2"], cwd=tmp_path, env=environment, capture_output=True, text=True
     )
-    assert "7 passed" in result.stdout and result.returncode == 0, result.stdout
+    assert "9 passed" in result.stdout and result.returncode == 0, result.stdout
 
 
 @pytest.mark.real

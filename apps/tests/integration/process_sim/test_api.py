@@ -167,7 +167,7 @@ def test_all_programs_are_killed_when_a_test_fails() -> None:
 
 
 def test_documented_test_fails_until_the_service_is_fixed(tmp_path: Path) -> None:
-    page = (ROOT / "docs/how-to/simulator-api.md").read_text()
+    page = (ROOT / "apps/docs/how-to/simulator-api.md").read_text()
     for name in ("notes.py", "test_notes.py"):
         match = re.search(rf"<!-- example: {name} -->\n```python\n(.*?)^```$", page, re.M | re.S)
         assert match

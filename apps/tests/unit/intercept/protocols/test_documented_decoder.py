@@ -1,4 +1,4 @@
-"""The example in the section "Adding a protocol" of CONTRIBUTING.md."""
+"""The example in the section "Adding a protocol" of apps/CONTRIBUTING.md."""
 
 import struct
 from typing import Any
@@ -15,7 +15,7 @@ from weaklink.apps.intercept.protocols.registry import DECODERS
 def test_example_needs_only_a_registry_entry(
     chunk_size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    section = (ROOT / "CONTRIBUTING.md").read_text().partition("## Adding a protocol")[2]
+    section = (ROOT / "apps/CONTRIBUTING.md").read_text().partition("## Adding a protocol")[2]
     module: dict[str, Any] = {}
     exec(section.split("```")[1].removeprefix("python"), module)
     monkeypatch.setattr(connection, "DECODERS", (*DECODERS, module["KafkaDecoder"]))

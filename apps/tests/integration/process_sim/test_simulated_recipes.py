@@ -1,0 +1,26 @@
+"""The cookbook's recipes for programs give the stated verdicts in the process simulator."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.integration.plans.test_fault_cookbook import (
+    PROGRAM_FILE,
+    Recipe,
+    check_recipe,
+    load_recipes,
+)
+from tests.support.paths import TREES
+
+RECIPES = [recipe for tree in TREES for recipe in load_recipes(tree) if PROGRAM_FILE in recipe.plan]
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("recipe", RECIPES, ids=lambda recipe: recipe.file_name)
+def test_simulated_recipe_gives_the_stated_verdicts(
+    recipe: Recipe, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    check_recipe(recipe, "driver=sim")
