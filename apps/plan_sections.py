@@ -23,7 +23,8 @@ from weaklink.harness.base.options import (
     dump_options,
 )
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.system import is_import_path, short_name
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, is_import_path, short_name
 from weaklink.harness.plan.schema import DEFAULT_NODES, DisabledCheck, Plan, PlanSection
 from weaklink.harness.plan.yaml_source import PlanNode
 
@@ -106,6 +107,17 @@ class ApplicationSection(PlanSection):
 
     def has_opaque_operations(self, plan: Plan) -> bool:
         return has_custom_operations(plan)
+
+    def require_libraries(self, plan: Plan, system: System) -> None:
+        has_http_faults = any(fault.name == "http" for fault in plan.nemesis)
+        if plan.system.name == COMPOSE:
+            from weaklink.apps.requirements import require_compose_extra
+
+            require_compose_extra()
+        elif self.find_kind(plan) or has_http_faults or _has_stubs(system):
+            from weaklink.apps.requirements import require_apps_extra
+
+            require_apps_extra(f"plan {plan.name!r}")
 
     def reads_environment(self, plan: Plan) -> bool:
         return has_python_code(plan)
@@ -256,6 +268,14 @@ def find_python_properties(plan: Plan) -> dict[int, str]:
     entries = plan.get_section(ApplicationSection).properties
     references = (str(entry.get("python")) for entry in entries)
     return {index: name for index, name in enumerate(references) if is_import_path(name)}
+
+
+def _has_stubs(system: System) -> bool:
+    if not isinstance(system, ExternalSystem):
+        return False
+    from weaklink.harness.client.services import MultiServiceSystem
+
+    return isinstance(system, MultiServiceSystem) and bool(system.auxiliaries)
 
 
 def _find_python_path(plan: Plan, directory: Path) -> str:

@@ -34,7 +34,7 @@ PUBLIC_NAMES = {  # public_names.pyi repeats them for type checkers.
     "CaseReport": "weaklink.apps.sweep.report.sweep_report:CaseReport",
     "SweepResult": "weaklink.apps.sweep.result:SweepResult",
 }
-FIXTURE_CLASSES = {"simulation": "weaklink.apps.pytest_fixture:SimulationFixture"}
+
 
 # Native code
 
@@ -69,6 +69,7 @@ AUXILIARY_SERVICES = {"stub": "weaklink.apps.services.stubs.options:StubService"
 SUBCLASSES = {
     "BaseCluster": "weaklink.apps.cluster.client:Cluster",
     "ClusterSession": "weaklink.apps.cluster.session:ApplicationSession",
+    "WeaklinkFixture": "weaklink.apps.pytest_fixture:SimulationFixture",
 }
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack
-from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
 class WeaklinkFixture:
     """Provides `weaklink.run` and `weaklink.start` to one test.
 
-    An optional package adds methods by registering a subclass in `FIXTURE_CLASSES`.
+    An optional package adds methods by registering a subclass in `SUBCLASSES`.
 
     Args:
         directory: The test's temporary directory, in which runs are stored.
@@ -81,19 +80,12 @@ class WeaklinkFixture:
                 cleanup.callback(cluster.close)
 
 
-@cache
-def _build_fixture_class() -> type[WeaklinkFixture]:
-    """Return a class with the methods of all registered subclasses."""
-    from weaklink.harness.base.extensions import ExtensionPoint
-
-    subclasses = ExtensionPoint[type[WeaklinkFixture]]("FIXTURE_CLASSES").values()
-    return type("WeaklinkFixture", (*subclasses, WeaklinkFixture), {})
-
-
 @pytest.fixture
 def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
     """Provide `weaklink(plan)`, and methods such as `weaklink.start(plan)`."""
-    fixture = _build_fixture_class()(tmp_path)
+    from weaklink.harness.base.extensions import find_subclass
+
+    fixture = find_subclass(WeaklinkFixture)(tmp_path)
     yield fixture
     fixture.close()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
+from weaklink.apps.requirements import require_apps_extra
 from weaklink.apps.services.stubs.calls import StubCalls
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import FaultError, UserError, suggest_spelling
@@ -66,6 +67,7 @@ class Cluster(BaseCluster):
         __tracebackhide__ = True
         from weaklink.apps.intercept.http_fault import HttpFaultOptions, build_request_action
 
+        require_apps_extra("http_fault")
         arguments = [*sides, *(f"{name}={value}" for name, value in options.items())]
         description = describe_call("http_fault", arguments)
         tag = next(self._tags)
@@ -118,6 +120,7 @@ class Cluster(BaseCluster):
         from weaklink.apps.intercept.step_fault import StepOptions
         from weaklink.nemesis.fault_report import sum_evidence
 
+        require_apps_extra("step_fault")
         step = {"sender": sender, "receiver": receiver, "request": request, "effect": effect}
         try:
             parsed = convert_options(StepOptions, {**step, **options})

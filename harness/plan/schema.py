@@ -34,6 +34,7 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.service_time import ServiceTimes
+from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 from weaklink.harness.plan.yaml_source import PlanNode
@@ -522,6 +523,9 @@ class PlanSection(Options):
     def has_opaque_operations(self, plan: Plan) -> bool:
         """Return whether the names of the operations mean nothing to the harness."""
         return False
+
+    def require_libraries(self, plan: Plan, system: System) -> None:
+        """Raise InfrastructureError if a run needs an extra that is not installed."""
 
     def reads_environment(self, plan: Plan) -> bool:
         """Return whether a run may record environment variables that the plan does not name."""

@@ -14,6 +14,8 @@ from weaklink.harness.plan.schema import Plan
 
 def require_plan_libraries(plan: Plan, system: System) -> None:
     """Raise InfrastructureError if a run of the plan needs a library that is not installed."""
+    for section in plan.sections:
+        section.require_libraries(plan, system)
     if not isinstance(plan.hosts, str) and not plan.driver.deterministic:
         require_ssh_libraries()
     require_client_libraries(system)

@@ -5,6 +5,7 @@ The tests of TCP also run on the kernel's own sockets, which the tunnel must res
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import errno
 import os
@@ -146,6 +147,13 @@ def test_pending_call_fails_when_the_connection_ends(helper: HelperConnection) -
         helper.call(helper_main.read_page_size)
         helper.close()
         done.result()
+
+
+def test_image_has_the_modules_that_helper_functions_import_lazily(image: Path) -> None:
+    source = (image / "weaklink/apps/compose/containers/helper_main.py").read_text()
+    imports = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.ImportFrom)]
+    code = "\n".join(map(ast.unparse, imports))
+    subprocess.run([sys.executable, "-S", "-c", code], cwd=image, check=True)
 
 
 def test_image_has_the_modules_that_its_dockerfile_imports(image: Path) -> None:
