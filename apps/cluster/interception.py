@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from weaklink.apps.cluster.stubs import StubCluster
 from weaklink.apps.intercept.actions import KillSender, MarkStepFault
 from weaklink.apps.intercept.bypass_monitor import BypassMonitor
+from weaklink.apps.intercept.interception import SupportsSenderKill
 from weaklink.apps.intercept.relay_interception import InterceptingFabric
 from weaklink.apps.intercept.request_faults import BrokenConnection, InterceptionReport
 from weaklink.apps.intercept.steps import (
@@ -36,7 +37,6 @@ from weaklink.harness.contracts.nemesis import (
     ResetConnections,
 )
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.hosts.host import SupportsSenderKill
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.drivers.live.options import LiveOptions

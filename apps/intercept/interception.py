@@ -1,9 +1,9 @@
-"""The interface through which a cluster intercepts requests, in relays or in the simulator."""
+"""The interfaces through which a cluster intercepts requests, in relays or in the simulator."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from weaklink.apps.intercept.request_faults import InterceptionReport
 from weaklink.apps.intercept.steps import RequestRule, StepEvent
@@ -54,4 +54,17 @@ class RequestInterception(Protocol):
 
     def list_undecoded_flows(self) -> list[TrafficFlow]:
         """Return the traffic that no decoder has understood since `start_recording`."""
+        ...
+
+
+@runtime_checkable
+class SupportsSenderKill(Protocol):
+    """A process tree in which the `handle` of a `StepOrigin` identifies one process."""
+
+    def may_be_child(self, handle: int) -> bool:
+        """Return whether that process may be another one than the root of the tree."""
+        ...
+
+    async def kill_sender(self, handle: int) -> bool:
+        """Send SIGKILL to that process only, and return whether it was found."""
         ...

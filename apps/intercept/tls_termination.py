@@ -12,12 +12,9 @@ from ssl import SSLContext
 
 from weaklink.apps.intercept.protocols.tls import HANDSHAKE_RECORD, TlsEndpoint
 from weaklink.apps.intercept.repetition import RequestCopy
+from weaklink.apps.intercept.server_context import create_server_context
 from weaklink.apps.services.stubs.calls import RunCertificate
-from weaklink.harness.base.tls_contexts import (
-    OWN_CLIENT_PROTOCOL,
-    create_server_context,
-    get_client_context,
-)
+from weaklink.harness.base.tls_contexts import OWN_CLIENT_PROTOCOL, get_client_context
 from weaklink.harness.history.node_state import NodeId
 
 

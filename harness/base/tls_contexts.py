@@ -1,10 +1,9 @@
-"""The TLS settings of Weaklink's own clients and servers."""
+"""The TLS settings of Weaklink's own clients."""
 
 from __future__ import annotations
 
 import functools
 import ssl
-import tempfile
 from collections.abc import Iterable
 
 # Weaklink's clients offer this ALPN protocol, which servers ignore. It tells the interceptor that
@@ -24,16 +23,4 @@ def get_client_context() -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     ssl.SSLContext.set_alpn_protocols(context, ["http/1.1", OWN_CLIENT_PROTOCOL])
-    return context
-
-
-def create_server_context(key_and_certificate: bytes) -> ssl.SSLContext:
-    """Return the context of a server, given its private key and certificate in PEM format."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.set_alpn_protocols(["http/1.1"])
-    context.options |= ssl.OP_NO_TICKET  # Tickets expire in real time, even in a simulation.
-    context.num_tickets = 0
-    with tempfile.NamedTemporaryFile(buffering=0) as file:  # `ssl` reads keys only from files.
-        file.write(key_and_certificate)
-        context.load_cert_chain(file.name)
     return context

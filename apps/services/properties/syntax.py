@@ -12,6 +12,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from weaklink.apps.services.properties.sql_aggregates import returns_one_aggregate
+from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.former_names import FORMER_NAMES
 from weaklink.harness.base.options import (
@@ -37,7 +38,6 @@ from weaklink.harness.client.requests import (
     ChainedQuery,
     RequestKind,
     ServiceRequest,
-    StubQuery,
     check_one_of,
 )
 from weaklink.harness.contracts.system import is_import_path

@@ -19,8 +19,8 @@ from weaklink.apps.services.properties.syntax import (
     PropertyKind,
     QueryProperty,
 )
+from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.requests import StubQuery
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 

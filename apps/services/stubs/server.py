@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.intercept.server_context import create_server_context
 from weaklink.apps.services.stubs.calls import (
     PortTls,
     RunCertificate,
@@ -33,7 +34,6 @@ from weaklink.apps.services.stubs.calls import (
 )
 from weaklink.apps.services.stubs.connection import StubConnection
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.tls_contexts import create_server_context
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember

@@ -34,13 +34,14 @@ from weaklink.apps.services.stubs.options import (
     StubRoute,
     StubService,
 )
+from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
 from weaklink.harness.base.secret_names import is_secret_stub_header
 from weaklink.harness.client.request_rendering import format_text, render_text
-from weaklink.harness.client.requests import QueryResult, RequestKind, StubQuery
+from weaklink.harness.client.requests import QueryResult, RequestKind
 from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,

@@ -10,6 +10,7 @@ import httpx
 from msgspec.structs import replace
 
 from weaklink.apps.services.properties.evaluations import QueryAnswer
+from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.apps.services.stubs.system import StubSystem, find_stubs
 from weaklink.apps.services.workload.headers import add_default_headers, omit_login_headers
 from weaklink.apps.services.workload.login import LoginStep, SessionKeeper
@@ -34,7 +35,6 @@ from weaklink.harness.client.requests import (
     QueryResult,
     RequestKind,
     ServiceRequest,
-    StubQuery,
 )
 from weaklink.harness.client.response import (
     NOT_FOUND_CODE,

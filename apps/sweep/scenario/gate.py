@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.protocols.decoder import MAX_BUFFER_BYTES
 from weaklink.apps.intercept.protocols.http1 import Http1Decoder
+from weaklink.apps.intercept.server_context import create_server_context
 from weaklink.apps.sweep.scenario.gate_exchange import (
     GateStream,
     GateUpstream,
@@ -26,7 +27,6 @@ from weaklink.apps.sweep.scenario.gate_exchange import (
     read_request,
 )
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestQueue
-from weaklink.harness.base.tls_contexts import create_server_context
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.network.connections import LOOPBACK

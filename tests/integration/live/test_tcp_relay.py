@@ -123,6 +123,38 @@ def reset(writer: asyncio.StreamWriter) -> None:
     writer.close()
 
 
+def test_reset_ends_only_the_established_connections_of_its_links() -> None:
+    async def scenario() -> None:
+        accepted: asyncio.Queue[Streams] = asyncio.Queue()
+
+        async def connect(source: str) -> tuple[Streams, Streams]:
+            client = await connect_through_relay(fabric, source)
+            server = await accepted.get()
+            await assert_connected(client, server)
+            return client, server
+
+        async def assert_connected(client: Streams, server: Streams) -> None:
+            client[1].write(b"x")
+            assert await server[0].read(1) == b"x"
+
+        async with start_relays(lambda *streams: accepted.put_nowait(streams)) as fabric:
+            affected = await connect("n2")
+            spared = await connect(CLIENTS)
+
+            assert fabric.reset_connections([("n2", "n1")]) == 1
+            assert fabric.reset_connections([("n2", "n1")]) == 0
+            for reader, _ in affected:
+                with pytest.raises(ConnectionResetError):
+                    await reader.read(1)
+
+            await assert_connected(*spared)
+            later = await connect("n2")
+            for _, writer in (*affected, *spared, *later):
+                writer.close()
+
+    asyncio.run(scenario())
+
+
 def test_relay_forwards_reset() -> None:
     async def scenario() -> None:
         async with connect_nodes() as (_, client, server):

@@ -139,19 +139,6 @@ class SupportsHealthCheck(Protocol):
         ...
 
 
-@runtime_checkable
-class SupportsSenderKill(Protocol):
-    """A process tree in which the `handle` of a `StepOrigin` identifies one process."""
-
-    def may_be_child(self, handle: int) -> bool:
-        """Return whether that process may be another one than the root of the tree."""
-        ...
-
-    async def kill_sender(self, handle: int) -> bool:
-        """Send SIGKILL to that process only, and return whether it was found."""
-        ...
-
-
 class LocalCallMixin:
     """The implementation of `Host.call` for hosts that share the controller's file system."""
 

@@ -347,9 +347,11 @@ class LocalProcess:
             _signal_group(self.pid, signum)
 
     def may_be_child(self, handle: int) -> bool:
+        """Return whether the connection from the port `handle` may belong to a descendant."""
         return process_tree.may_belong_to_child(self.pid, handle)
 
     async def kill_sender(self, handle: int) -> bool:
+        """Kill the process that has connected from the port `handle`. Return whether it exists."""
         return process_tree.kill_connection_owner(self.root, handle) is not None
 
     @property

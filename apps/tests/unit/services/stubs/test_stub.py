@@ -14,11 +14,11 @@ import pytest
 from tests.support.options import option_errors
 from weaklink.apps.services.stubs.calls import StubCall, StubRequest
 from weaklink.apps.services.stubs.options import StubService
+from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.apps.services.stubs.server import StubServer, serve_http
 from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.client.requests import StubQuery
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.services.service_options import ServicesOptions
 from weaklink.systems.services.system import ServicesSystem
