@@ -32,8 +32,7 @@ def load(
         path: A history file, a run directory under results/, or the directory of a Jepsen test. A
             directory with a `latest` link stands for the target of that link. A file may be
             compressed with gzip, bzip2 or xz, or be a zip or tar archive of one test.
-        format: "jsonl", "edn", "log" (Jepsen's), "csv" or "spans" (OpenTelemetry). None detects
-            the format from the content.
+        format: "jsonl", "edn", "log" (Jepsen's) or "csv". None detects the format from the content.
         split_key: Split `[key value]` pairs, as written by `jepsen.independent`.
         columns: Maps the names in a file of any format to fields, like `weaklink check --columns`.
 

@@ -44,7 +44,7 @@ class ModelOption(click.Option):
     nargs=-1,
     required=True,
     metavar="HISTORY...",
-    help="History files (JSON Lines, EDN, jepsen.log, CSV or OpenTelemetry spans), run "
+    help="History files (JSON Lines, EDN, jepsen.log or CSV), run "
     "directories, Jepsen store directories, or etcd robustness reports. Use - for "
     "standard input.",
 )

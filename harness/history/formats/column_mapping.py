@@ -14,16 +14,16 @@ from weaklink.harness.history.op import OP_TYPES
 DEFAULT_COLUMN_NAMES = {
     "process": ("process", "process_id", "client", "client_id", "worker"),
     "phase": ("phase", "kind", "event", "type"),
-    "f": ("f", "op", "operation", "span.name", "input.op", "kind"),
+    "f": ("f", "op", "operation", "input.op", "kind"),
     "key": ("key", "input.key"),
     "value": ("value", "input", "input.value"),
     "old": ("old", "expected"),
     "type": ("type", "outcome", "status", "event", "result"),
     "output": ("output", "result", "output.value"),
-    "start": ("span.start", "start", "start_time", "begin", "call", "call_time", "invoke"),
-    "end": ("span.end", "end", "end_time", "finish", "return", "return_time"),
+    "start": ("start", "start_time", "begin", "call", "call_time", "invoke"),
+    "end": ("end", "end_time", "finish", "return", "return_time"),
     "time": ("time", "timestamp"),
-    "error": ("error", "span.message", "err", "output.error", "output.err"),
+    "error": ("error", "err", "output.error", "output.err"),
     "node": ("node",),
 }
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}

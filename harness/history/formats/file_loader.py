@@ -1,4 +1,4 @@
-"""Load histories from JSON, EDN, Jepsen logs, CSV and OpenTelemetry spans.
+"""Load histories from JSON, EDN, Jepsen logs and CSV.
 
 This module detects a file's format, and calls the loader for that format. Entries with Jepsen's
 fields are read directly. Anything else becomes a table, so all formats share one mapping.
@@ -9,6 +9,7 @@ operation without a completion may have taken effect.
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from pathlib import Path, PurePosixPath
 
@@ -47,7 +48,6 @@ from weaklink.harness.history.formats.misnamed_fields import (
     reject_misnamed_results,
     require_value_field,
 )
-from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
 from weaklink.harness.history.formats.tabular.csv_reader import (
     blank_leading_comments,
     is_csv,
@@ -59,7 +59,10 @@ from weaklink.harness.history.formats.text_encoding import to_utf8
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import History, is_large_file, try_build_columnar
 
-FORMATS = ("jsonl", "edn", "log", "csv", "spans")
+FORMATS = ("jsonl", "edn", "log", "csv")
+_SPANS_FILE_START = re.compile(
+    rb'\s*\{\s*"(?:resource(?:Spans|Metrics|Logs)"|batches"|name":\s*"[^\n]*",\s*"context":)'
+)
 # The files of a run or a Jepsen test that contain its history, most informative first.
 HISTORY_FILES = ("history.jsonl", "history.edn", "history.json", "history.txt", "jepsen.log")
 HISTORY_FILE_VARIANTS = tuple(
@@ -82,8 +85,7 @@ def load_file(
     Args:
         path: The file to read. It may be compressed, or be a zip or tar archive of one test.
         format: "jsonl" (lines or one array), "edn" (a vector, or one map per line), "log"
-            (jepsen.log, also as JSON, or history.txt), "csv", or "spans" (OpenTelemetry). None
-            detects the format.
+            (jepsen.log, also as JSON, or history.txt), or "csv". None detects the format.
         split_key: Whether values are `[key value]` pairs, as jepsen.independent writes them. This
             is never inferred from the values.
         columns: Maps the names in the file to fields, like `weaklink check --columns`.
@@ -177,7 +179,7 @@ def _parse_history(
 
 
 def _needs_table(data: bytes, source: str, format: str, mapping: ColumnMapping) -> bool:
-    if format in ("csv", "spans") or not mapping.only_renames_operations:
+    if format == "csv" or not mapping.only_renames_operations:
         return True
     if format == "edn":
         return not has_jepsen_fields(record for _, record in iter_edn_rows(data, source))
@@ -191,8 +193,6 @@ def _read_table(
         return map_edn_fields(data, source, mapping, split_key)
     if format == "csv":
         table = read_csv(data, source)
-    elif format == "spans":
-        table = read_spans(data.decode(), source)
     else:
         table = read_records(list(iter_json_rows(data, source)), source, mapping)
     return TableEvents(table, mapping, split_key)
@@ -248,12 +248,17 @@ def _rename_operations(history: History, mapping: ColumnMapping, source: str) ->
 
 
 def detect_format(data: bytes, source: str) -> str:
-    """Return the format of a history file's content: "jsonl", "edn", "log", "csv" or "spans".
+    """Return the format of a history file's content: "jsonl", "edn", "log" or "csv".
 
     Raises HistoryError if it is not recognized.
     """
-    if SPANS_FILE_START.match(data):
-        return "spans"
+    if _SPANS_FILE_START.match(data):
+        raise HistoryError(
+            f"{source}:1: OpenTelemetry spans are not supported. Convert them to CSV or JSON, "
+            "with one row for each operation; see docs/how-to/check-history.md",
+            path=source,
+            line=1,
+        )
     if JSON_LOG_START.match(data[:HEAD_BYTES].decode(errors="replace")):
         return "log"
     for line_number, line in enumerate(data[:HEAD_BYTES].split(b"\n"), 1):

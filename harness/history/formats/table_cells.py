@@ -158,7 +158,7 @@ class CellParser:
         self.parse_quickly = lru_cache(_CACHE_SIZE)(self._parse_with_shortcuts)
 
     def parse(self, cell: Any) -> Any:
-        """Parse the text of a cell, or the attribute of a span. Raises RecursionError."""
+        """Parse a cell. Raises RecursionError."""
         if not isinstance(cell, str):
             return self._convert_literal(cell)
         if cell in self._dialect.plain_texts:

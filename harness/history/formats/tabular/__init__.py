@@ -3,8 +3,8 @@
 An ambiguous table is interpreted so as to avoid false positives, and a note records the assumption.
 A table is stored by column, and most columns are interpreted only once for each distinct cell.
 
-csv_reader.py, record_reader.py (for JSON and EDN) and ../otel_spans.py read a file into a
-`HistoryTable`. `TableEvents`, in events.py, then takes these steps:
+csv_reader.py and record_reader.py (for JSON and EDN) read a file into a `HistoryTable`.
+`TableEvents`, in events.py, then takes these steps:
 
 1. column_detection.py decides which column holds each field of an operation.
 2. row_selection.py drops the rows that are not operations.

@@ -25,7 +25,7 @@ def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
 
 
 def list_unused_columns(table: MappedTable) -> list[str]:
-    """Return the columns that hold no op field and filter no rows, except built-in span data."""
+    """Return the columns that hold no op field and filter no rows."""
     groups = table.mapping.pattern_groups
     used = {
         *table.field_columns.values(),
@@ -33,12 +33,7 @@ def list_unused_columns(table: MappedTable) -> list[str]:
         *groups["skip"],
         *table.list_extra_fields(),
     }
-    builtin_prefixes = ("span.", "service.", "telemetry.") if table.data.is_spans else ()
-    return [
-        name
-        for name in table.column_names
-        if name not in used and not name.startswith(builtin_prefixes)
-    ]
+    return [name for name in table.column_names if name not in used]
 
 
 def _find_columns(table: MappedTable) -> None:
@@ -95,7 +90,7 @@ def _can_hold_field(table: MappedTable, field: str, name: str) -> bool:
     if field != "type" or normalize_column_name(name) != "result":
         return True
     pairs = zip(table.map_rows(table.read_f, "f"), table.data.columns[name], strict=True)
-    results = list(pairs) if table.data.is_spans or table.data.is_typed else set(pairs)
+    results = list(pairs) if table.data.is_typed else set(pairs)
     if any(f == "contains" and isinstance(parse_boolean(cell), bool) for f, cell in results):
         return False
     reads = [cell for f, cell in results if f in READ_OPS]

@@ -219,8 +219,6 @@ class TableEvents:
     def _interpret_failure(self, row: int, argument: Any, error: Any) -> tuple[Any, Any]:
         """Return the value and the error of the completion for a row that is not ok."""
         table = self._table
-        if table.has_span_columns and error is UNSET:
-            error = table.find_span_failure(row) or UNSET
         if self._rows_are_entries and type(value := table.get_cell(row, "value")) is list:
             return value, error  # A transaction may have partial results.
         return argument, error

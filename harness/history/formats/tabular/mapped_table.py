@@ -12,7 +12,6 @@ from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.general_loader import DETAIL_FIELDS
 from weaklink.harness.history.formats.table_cells import is_empty, is_null, parse_boolean, parse_key
-from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable
 from weaklink.harness.history.op import (
     FAIL,
@@ -34,7 +33,7 @@ _TYPE_SYNONYMS = {
     word: type_
     for type_, words in {
         INVOKE: "invoke call start begin",
-        OK: "ok success true t unset",
+        OK: "ok success true t",
         FAIL: "fail",
         INFO: "info unknown timeout error failed failure false f",  # These may have taken effect.
     }.items()
@@ -50,7 +49,6 @@ class MappedTable:
         mapping: The user's `--columns`.
         field_columns: The name of the column that holds each op field.
         column_names: The names of the columns in the file.
-        has_span_columns: Whether any column describes a span, which is also possible in CSV.
         notes: A sentence for each assumption that was made.
     """
 
@@ -59,7 +57,6 @@ class MappedTable:
         self.mapping = mapping
         self.field_columns: dict[str, str] = {}
         self.column_names = list(data.columns)
-        self.has_span_columns = any(name.startswith("span.") for name in data.columns)
         self.notes = list(data.notes)
 
     def get_cell(self, row: int, field: str) -> Any:
@@ -80,7 +77,7 @@ class MappedTable:
 
     def get_text_column(self, field: str) -> list[str]:
         cells = self.get_column(field)
-        if self.data.is_spans or self.data.is_typed or field not in self.field_columns:
+        if self.data.is_typed or field not in self.field_columns:
             return ["" if cell is None else format_key_name(cell) for cell in cells]
         return cells
 
@@ -102,8 +99,6 @@ class MappedTable:
     def map_distinct(self, read: Callable[[int], Any], columns: list[list[Any]]) -> list[Any]:
         """Return `read(row)` for each row, with one call for all rows that agree in `columns`."""
         rows = self.data.rows
-        if self.has_span_columns:  # These may be unhashable, and affect the outcome of a row.
-            return list(map(read, rows))
         if not columns:
             return [read(0)] * len(rows)
         if self.data.is_typed:  # A list is not hashable, and 1 equals True.
@@ -168,12 +163,9 @@ class MappedTable:
     def _read_status(self, row: int) -> str:
         status = self.get_cell(row, "type")
         if is_empty(status) or (is_null(status) and not self.translate_type(status)):
-            if (status := self.get_named_cell(row, "span.status")) is None:
-                status = "" if "type" in self.field_columns else "ok"
+            status = "" if "type" in self.field_columns else "ok"
             if self._has_error(row) and self.translate_type(status) == OK:
                 status = "error"
-            if self.translate_type(status) == OK and self.find_span_failure(row):
-                return INFO
         type_ = self.translate_type(status) if status != "" else INFO
         if not type_:
             hint = ""
@@ -190,25 +182,15 @@ class MappedTable:
     def translate_type(self, cell: Any) -> str | None:
         return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())
 
-    def find_span_failure(self, row: int) -> str | None:
-        """Return the sign, other than its status, that a span's operation failed, or None."""
-        failure: str | None = self.get_named_cell(row, "span.failure")
-        if not failure and self.read_f(row) not in READ_OPS:
-            failure = self.get_named_cell(row, "span.not_found")
-        return failure
-
     def row_error(self, row: int, message: str) -> HistoryError:
         """Create a HistoryError that names the file and line of a table row."""
         source = self.data.source
         line = self.data.lines[row]
-        span = f"span {self.get_named_cell(row, 'span.id')}: " if self.data.is_spans else ""
-        return HistoryError(f"{source}:{line}: {span}{message}", path=source, line=line)
+        return HistoryError(f"{source}:{line}: {message}", path=source, line=line)
 
     def table_error(self, message: str) -> HistoryError:
         """Create an error about the whole table, which lists the available columns."""
-        kind = "attributes" if self.data.is_spans else "columns"
-        if self.data.is_typed:
-            kind = "fields"
+        kind = "fields" if self.data.is_typed else "columns"
         return HistoryError(
             f"{self.data.source}:1: {message}. Available {kind}: {', '.join(self.column_names)}",
             path=self.data.source,

@@ -21,7 +21,6 @@ class HistoryTable(Struct, frozen=True):
         columns: The cells by column name, without surrounding whitespace. A missing cell is None.
         unstripped: The original cells of the columns that had surrounding whitespace.
         notes: The assumptions made while reading the file.
-        is_spans: Whether the rows are spans, whose cells are JSON values instead of strings.
         records: If the cells are values from JSON or EDN, the original form of each row.
     """
 
@@ -30,7 +29,6 @@ class HistoryTable(Struct, frozen=True):
     columns: dict[str, list[Any]]
     unstripped: dict[str, list[str]] = {}
     notes: tuple[str, ...] = ()
-    is_spans: bool = False
     records: Sequence[dict[str, Any]] = ()
 
     @property

@@ -15,7 +15,7 @@ from weaklink.harness.history.formats.table_cells import (
     parse_time_column,
 )
 from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
-from weaklink.harness.history.formats.tabular.table import UNIT_SUFFIX, take_rows, to_snake_case
+from weaklink.harness.history.formats.tabular.table import UNIT_SUFFIX, to_snake_case
 
 _TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 # In ns: the year 1973 as a timestamp, and longer than any test.
@@ -36,7 +36,7 @@ def read_times(table: MappedTable, fields: Sequence[str]) -> list[list[Any]]:
     unit = _infer_time_units(table, fields, has_fractions=has_fractions)
     if len({bool(_TIME_ZONE.search(shape)) for shape in shapes if ":" in shape}) > 1:
         table.notes.append("only some times have a time zone: assuming UTC for the others")
-    columns = [read_time_column(table, field, unit[field], table.data.rows) for field in fields]
+    columns = [_read_time_column(table, field, unit[field]) for field in fields]
     origin = min(columns[0])
     for times in columns:
         if not 0 <= origin < _EPOCH_TIMESTAMP_THRESHOLD:
@@ -58,7 +58,7 @@ def _infer_time_units(
     The unit comes from `--columns`, the column name or the magnitude of the values, in that
     order.
     """
-    unit = table.mapping.settings.get("unit") or ("ns" if table.data.is_spans else "")
+    unit = table.mapping.settings.get("unit", "")
     suffixes = {
         field: UNIT_SUFFIX.search(to_snake_case(table.field_columns[field])) for field in fields
     }
@@ -80,17 +80,16 @@ def _infer_time_units(
     return {field: NANOS_PER_UNIT[name] for field, name in units.items()}
 
 
-def read_time_column(table: MappedTable, field: str, unit: int, rows: Sequence[int]) -> list[Any]:
-    """Parse the time cells of `rows` into nanoseconds, with None for a missing end time.
+def _read_time_column(table: MappedTable, field: str, unit: int) -> list[Any]:
+    """Parse the cells of a time field into nanoseconds, with None for a missing end time.
 
     A plain number is multiplied by `unit`, which is in nanoseconds.
     """
-    column = table.get_text_column(field) if table.data.is_typed else table.get_column(field)
-    cells = take_rows(column, rows)
+    cells = table.get_text_column(field) if table.data.is_typed else table.get_column(field)
     times = parse_time_column(cells, unit)
     if None not in times:
         return times
-    for row, cell, time in zip(rows, cells, times, strict=True):
+    for row, cell, time in zip(table.data.rows, cells, times, strict=True):
         if time is None and not (field == "end" and is_null(cell)):
             raise table.row_error(
                 row,

@@ -23,7 +23,7 @@ from weaklink.harness.history.op import JSON_DECODE_ERRORS
 
 def create_value_readers(table: MappedTable, syntax: ValueSyntax) -> list[Callable[[int], Any]]:
     """Return a reader for each of the VALUE_FIELDS. They share one cache of parsed cells."""
-    parse = _create_cell_parser(table, syntax.dialect, ())
+    parse = _create_cell_parser(syntax.dialect, ())
     return [_create_value_reader(table, syntax, field, parse) for field in VALUE_FIELDS]
 
 
@@ -42,7 +42,7 @@ def _create_value_reader(
         return partial(_read_json_cell, table, cells)
 
     parsers_by_key = {
-        key: _create_cell_parser(table, syntax.dialect, labels)
+        key: _create_cell_parser(syntax.dialect, labels)
         for key, labels in syntax.text_numerals.items()
     }
     keys = table.get_column("key")
@@ -54,19 +54,17 @@ def _create_value_reader(
         except RecursionError:
             raise table.row_error(row, "nested too deeply") from None
 
-    if table.data.is_spans or "null" in syntax.dialect.plain_texts:
+    if "null" in syntax.dialect.plain_texts:
         return read
     return partial(read_common_cell, cells, read)
 
 
-def _create_cell_parser(
-    table: MappedTable, dialect: TableDialect, labels: Collection[str]
-) -> Callable[[Any], Any]:
+def _create_cell_parser(dialect: TableDialect, labels: Collection[str]) -> Callable[[Any], Any]:
     """Return a parser that keeps the numerals in `labels` as text."""
     parser = CellParser(
         dialect, lambda numeral: numeral if numeral in labels else parse_numeral(numeral)
     )
-    return parser.parse if table.data.is_spans else parser.parse_quickly
+    return parser.parse_quickly
 
 
 def _read_json_cell(table: MappedTable, cells: list[Any], row: int) -> Any:

@@ -58,7 +58,6 @@ FAMILIES = {
     "log": _EDN_FAMILIES,
     "csv": _CELL_FAMILIES,
     "csv values=json": _JSON_FAMILIES,
-    "spans": _CELL_FAMILIES,
 }
 
 # Sequential operations, as (f, argument, result) with an optional key. In each of these histories,
@@ -144,10 +143,10 @@ def write_history(script: Script, format: str, a: str, b: str) -> str:
             text = text.replace("null", "nil").replace(":", "")
         return text.replace(f'"{A}"', a).replace(f'"{B}"', b)
 
-    if format in ("csv", "spans"):
+    if format == "csv":
         names = "value", "output", "key"
         rows = [{"f": f, **dict(zip(names, map(spell, rest), strict=False))} for f, *rest in script]
-        return write_csv(rows) if format == "csv" else write_spans(rows)
+        return write_csv(rows)
     line = {
         "jsonl": '{{"process": 0, "type": "{}", "f": "{}", "value": {}}}\n',
         "edn": "{{:process 0 :type :{} :f :{} :value {}}}\n",
@@ -165,23 +164,6 @@ def write_csv(rows: list[dict[str, str]]) -> str:
     cells = ([0, 2 * i, 2 * i + 1, *row.values()] for i, row in enumerate(rows))
     csv.writer(file).writerows([["process", "start", "end", *rows[0]], *cells])
     return file.getvalue()
-
-
-def write_spans(rows: list[dict[str, str]]) -> str:
-    spans = [
-        {
-            "name": row["f"],
-            "spanId": str(i),
-            "startTimeUnixNano": 2 * i,
-            "endTimeUnixNano": 2 * i + 1,
-            "attributes": [
-                {"key": name, "value": {"stringValue": text}}
-                for name, text in (row | {"process": "0"}).items()
-            ],
-        }
-        for i, row in enumerate(rows, 1)
-    ]
-    return json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]})
 
 
 def load_script(script: Script, variant: str, a: str, b: str, is_columnar: bool = False) -> Any:

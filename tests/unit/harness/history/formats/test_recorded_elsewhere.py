@@ -1,10 +1,9 @@
-"""Tests for histories as other tools record them: spans, numerals, encodings and stores."""
+"""Tests for histories as other tools record them: numerals, encodings and stores."""
 
 from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -13,10 +12,6 @@ from weaklink.checker.workloads import OTHER_CHECKERS
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.history_loader import load
 
-SERVER = 2
-CLIENT = 3
-PRODUCER = 4
-CONSUMER = 5
 VALID = 0
 INVALID = 1
 UNKNOWN = 2
@@ -49,103 +44,6 @@ def table(*ops: str) -> str:
     """Return a sequential table of "f|value" operations."""
     rows = (f"{op}|{2 * i}|{2 * i + 1}\n" for i, op in enumerate(ops))
     return "op|value|start|end\n" + "".join(rows)
-
-
-def span(
-    name: str, start: int, end: int, value: Any, extra: Any = (), **fields: Any
-) -> dict[str, Any]:
-    """Return a client span on the key "a", whose ID is its start time."""
-    attributes = {"key": "a", "value": value} | dict(extra)
-    return {
-        "spanId": str(start),
-        "name": name,
-        "kind": CLIENT,
-        "startTimeUnixNano": start,
-        "endTimeUnixNano": end,
-        "attributes": [{"key": k, "value": {"stringValue": v}} for k, v in attributes.items()],
-    } | fields
-
-
-def check_spans(model: str, *spans: dict[str, Any]) -> int:
-    return check_text(json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}), model)
-
-
-@pytest.mark.parametrize(
-    ("attributes", "fields", "expected"),
-    [
-        ({}, {}, INVALID),
-        ({}, {"events": [{"name": "exception"}]}, VALID),
-        ({}, {"events": [{"name": "request timed out"}]}, VALID),
-        ({}, {"events": [{"name": "message"}]}, INVALID),
-        ({}, {"events": [{"name": "exception"}], "status": {"code": 1}}, INVALID),
-        ({"error.type": "timeout"}, {}, VALID),
-        ({"error": "true"}, {}, VALID),
-        ({"otel.status_code": "ERROR"}, {}, VALID),
-        ({"http.response.status_code": "504"}, {}, VALID),
-        ({"http.status_code": "404"}, {}, VALID),
-        ({"http.status_code": "204"}, {}, INVALID),
-        ({"rpc.grpc.status_code": "4"}, {}, VALID),
-        ({"rpc.grpc.status_code": "0"}, {}, INVALID),
-        ({"db.response.status_code": "40001"}, {}, VALID),
-    ],
-)
-def test_span_with_a_sign_of_failure_is_indeterminate(
-    attributes: dict[str, str], fields: dict[str, Any], expected: int
-) -> None:
-    second = span("write", 3, 4, "2", attributes, **fields)
-    spans = span("write", 1, 2, "1"), second, span("read", 5, 6, "1")
-    assert check_spans("register", *spans) == expected
-
-
-def test_not_found_is_the_result_of_a_read() -> None:
-    missing = span("read", 3, 4, None, {"http.status_code": "404"})
-    spans = span("write", 1, 2, "1"), missing, span("read", 5, 6, "1")
-    assert check_spans("register", *spans) == INVALID
-
-
-@pytest.mark.parametrize(("read", "expected"), [("[1]", VALID), ("[1, 1]", INVALID)])
-@pytest.mark.parametrize(
-    "nested",
-    [
-        [span("append", 2, 3, "1", kind=SERVER, parentSpanId="1")],
-        [span("append", 2, 3, "1", kind=SERVER, spanId="1")],
-        [span("append", 2, 3, None, {"key": None}, kind=SERVER, parentSpanId="1")],
-        [
-            span("POST", 2, 5, None, {"key": None}, parentSpanId="1"),
-            span("append", 3, 4, "1", kind=SERVER, parentSpanId="2"),
-        ],
-        [
-            span("append", 2, 3, "1", parentSpanId="1", status={"code": 2}),
-            span("append", 4, 5, "1", parentSpanId="1"),
-        ],
-    ],
-    ids=["server", "shared ID", "no attributes", "grandchild", "retry"],
-)
-def test_nested_spans_are_one_operation(nested: list[Any], read: str, expected: int) -> None:
-    spans = *nested, span("append", 1, 9, "1"), span("read", 10, 11, read)
-    assert check_spans("append-list", *spans) == expected
-
-
-def test_spans_in_a_batch_are_separate_operations() -> None:
-    children = [span("append", t, t + 1, str(t), parentSpanId="1") for t in (2, 4)]
-    spans = span("append", 1, 9, None), *children, span("read", 10, 11, "[2, 4]")
-    assert check_spans("append-list", *spans) == VALID
-
-
-@pytest.mark.parametrize("link", [{"parentSpanId": "1"}, {"links": [{"spanId": "1"}]}])
-def test_message_takes_effect_by_the_end_of_its_consumer(link: dict[str, Any]) -> None:
-    pair = (
-        span("append", 1, 2, "1", kind=PRODUCER),
-        span("append", 5, 6, "1", kind=CONSUMER, **link),
-    )
-    before = span("read", 3, 4, "[]")
-    assert check_spans("append-list", *pair, before, span("read", 7, 8, "[1]")) == VALID
-    assert check_spans("append-list", *pair, before, span("read", 7, 8, "[]")) == INVALID
-
-
-def test_dequeue_is_not_merged_into_its_enqueue() -> None:
-    taken = [span("dequeue", t, t + 1, "1", kind=CONSUMER, parentSpanId="1") for t in (3, 5)]
-    assert check_spans("fifo-queue", span("enqueue", 1, 2, "1", kind=PRODUCER), *taken) == INVALID
 
 
 @pytest.mark.parametrize(

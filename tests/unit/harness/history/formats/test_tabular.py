@@ -1,4 +1,4 @@
-"""Tests for importing CSV files, OpenTelemetry spans and Jepsen logs."""
+"""Tests for importing CSV files and Jepsen logs."""
 
 from __future__ import annotations
 
@@ -49,7 +49,6 @@ def summarize_calls(history: History) -> list[tuple[Any, ...]]:
             "guessed the column mapping: --columns "
             "process=client,f=op,key=key,value=value,type=result,",
         ),
-        ("spans.json", 1, "returned 4 at 4 us, which was never written"),
         ("jepsen-logging-json.log", 1, "returned nothing, after write 7"),
         ("last-line.jsonl", 254, ":2: Object missing required field `type` (found `typ` instead)"),
     ],
@@ -188,9 +187,7 @@ def test_malformed_list_stays_a_string(cell: str) -> None:
 
 def test_empty_read_is_not_dropped() -> None:
     table = "op,value,result,start,end\nwrite,1,ok,1,2\nread,,,3,4\n"
-    spans = otlp_document(make_span("Write", 10, value={"intValue": "1"}), make_span("Read", 20))
-    for text in (table, spans):
-        assert check(load_text(text), "register").verdict == "invalid"
+    assert check(load_text(table), "register").verdict == "invalid"
 
 
 def test_completion_keeps_its_own_key_and_node() -> None:
@@ -255,8 +252,7 @@ def test_values_can_be_read_as_strings() -> None:
         ),
         ("op,key,start,end\nread,a,1,2\nread,,3,4", "", "h:3: this row has no key, but others do"),
         ("client,op,status\n1,read,ok", "", "h:2: a completion has no invocation"),
-        ('{"resourceSpans": []}\n{"resourceSpans": [', "", "h:2: invalid or truncated JSON"),
-        ('{"resourceSpans": [3]}', "", "h:1: invalid OpenTelemetry spans"),
+        ('{"resourceSpans": [3]}', "", "h:1: OpenTelemetry spans are not supported"),
         ('{"process": 0, "type": "invoke", "f": "read"}', "f=op", "'op' was not found"),
     ],
 )
@@ -264,77 +260,6 @@ def test_invalid_input_gives_a_descriptive_error(text: str, columns: str, messag
     with pytest.raises(UserError) as error:
         load_text(text, columns)
     assert message in str(error.value)
-
-
-def make_span(
-    name: str, start: int, code: Any = 0, kind: int = 3, **attributes: Any
-) -> dict[str, Any]:
-    return {
-        "spanId": f"{start:016x}",
-        "name": name,
-        "kind": kind,
-        "startTimeUnixNano": str(start),
-        "endTimeUnixNano": str(start + 5),
-        "attributes": [{"key": key, "value": value} for key, value in attributes.items()],
-        "status": {"code": code},
-    }
-
-
-def otlp_document(*spans: dict[str, Any], indent: int | None = None) -> str:
-    return json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}, indent=indent) + "\n"
-
-
-SPANS = (
-    make_span("get", 30, value={"intValue": "2"}),
-    make_span("put", 10, value={"stringValue": "1"}),
-    make_span("put", 20, "STATUS_CODE_ERROR", value={"stringValue": "2"}),
-    make_span("GET", 40, url={"stringValue": "/health"}),
-    make_span("get", 1),
-)
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        otlp_document(*SPANS, indent=2),
-        "".join(map(otlp_document, SPANS)) + '{"resourceMetrics": []}\n' + otlp_document(SPANS[0]),
-    ],
-    ids=["one document", "one document per line"],
-)
-def test_operation_spans_are_selected_among_unrelated_spans(text: str) -> None:
-    history = load_text(text)
-    assert summarize_calls(history) == [
-        ("get", None, "ok", None),
-        ("put", 1, "ok", 1),
-        ("put", 2, "info", 2),
-        ("get", None, "ok", 2),
-    ]
-    assert "ignored: GET (1)" in history.assumptions
-    assert '"startTimeUnixNano": "10"' in text.splitlines()[history.line_number(2) - 1]
-    assert check(history, "register").verdict == "valid"
-    assert check(load_text(text, "type.fail=error"), "register").verdict == "invalid"
-
-
-def test_server_span_with_the_same_name_can_be_excluded() -> None:
-    items = {"arrayValue": {"values": [{"intValue": "1"}, {"stringValue": "a"}]}}
-    text = otlp_document(make_span("add", 1, item=items), make_span("add", 2, kind=2, item=items))
-    history = load_text(text, "value=item,only.span.kind=client")
-    assert summarize_calls(history) == [("add", [1, "a"], "ok", [1, "a"])]
-    with pytest.raises(
-        UserError, match=r"'itme' was not found. Available attributes: span.id, .*, item$"
-    ):
-        load_text(text, "value=itme")
-
-
-def test_span_with_a_value_but_no_operation_is_an_error() -> None:
-    int_value = {"intValue": "1"}
-    text = otlp_document(
-        make_span("x", 1, value=int_value),
-        make_span("y", 9, op={"stringValue": "read"}, value=int_value),
-    )
-    with pytest.raises(UserError, match=r"has a value, but no op.*--columns skip.span.name=x"):
-        load_text(text)
-    assert summarize_calls(load_text(text, "skip.span.name=x")) == [("read", None, "ok", 1)]
 
 
 @pytest.mark.parametrize(
@@ -345,23 +270,6 @@ def test_fractions_may_sum_to_an_integer(read_value: str, verdict: str) -> None:
         f"{CSV_HEADER}1,add,0.5,1,2,ok\n1,add,0.5,3,4,ok\n1,read,{read_value},5,6,ok\n"
     )
     assert check(history, "counter").verdict == verdict
-
-
-def test_spans_from_the_python_console_exporter_are_parsed() -> None:
-    printed = {
-        "name": "write",
-        "context": {"trace_id": "0x1", "span_id": "0x2", "trace_state": "[]"},
-        "kind": "SpanKind.INTERNAL",
-        "start_time": "2026-11-02T09:14:01.120000Z",
-        "end_time": "2026-11-02T09:14:01.128000Z",
-        "status": {"status_code": "ERROR", "description": "TimeoutError"},
-        "attributes": {"key": "a", "value": 1},
-        "resource": {"attributes": {"service.name": "shop"}},
-    }
-    text = json.dumps(printed, indent=4) + "\n"
-    history = load_text(text + json.dumps(printed | {"status": {"status_code": "UNSET"}}, indent=4))
-    assert summarize_calls(history) == [("write", 1, "info", 1), ("write", 1, "ok", 1)]
-    assert history.end_time == 8 * 10**6
 
 
 @pytest.mark.parametrize(
