@@ -64,11 +64,6 @@ SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
     ),
 }
 
-# Systems that add custom commands to `weaklink shell` (see harness.shell.command_set_interface).
-SHELL_COMMAND_SETS: dict[str, str] = {
-    "zookeeper": "weaklink.systems.zookeeper.shell:ZooKeeperCommandSet"
-}
-
 
 class SystemTraits(NamedTuple):
     """What the harness must know about a registered system before it can build it.

@@ -24,9 +24,8 @@ from weaklink.harness.contracts.nemesis import (
     Action,
     ActionResult,
     ClusterView,
-    KillNode,
 )
-from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
@@ -40,19 +39,16 @@ from weaklink.harness.runner.building.libraries import (
     require_client_libraries,
     require_ssh_libraries,
 )
-from weaklink.harness.runner.plans import plan_loader, shell_commands
+from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.shell import fault_commands, parser, session_log
-from weaklink.harness.shell.command_set_interface import (
-    CONNECT,
-    ENDED_SESSION_STATES,
-    CommandSet,
-    ShellRequest,
-)
-from weaklink.harness.shell.session_log import ShellClientState, ShellSessionLog
+from weaklink.harness.shell.client_commands import CommandSet
+from weaklink.harness.shell.session_log import ShellSessionLog
 from weaklink.nemesis.target import resolve_nodes
+from weaklink.systems import get_system_traits
 
 MAX_NODES = 9
+REQUEST_TIMEOUT = "3s"  # Interactive use allows a longer wait than a test.
 USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
     "program": "PLAN.yaml (see docs/tutorials/test-your-store.md)",
     "maelstrom": "maelstrom --set system.bin=./node",
@@ -98,9 +94,11 @@ def run_shell(
     if not 1 <= target.spec.nodes <= MAX_NODES:
         raise UserError(f"nodes: a shell supports 1 to {MAX_NODES} nodes, not {target.spec.nodes}")
 
-    command_set = shell_commands.select_command_set(target.spec.name)
-    spec = replace(target.spec, options={**command_set.options, **target.spec.options})
-    system = command_set.prepare(components.build_system(spec))
+    spec = target.spec
+    if not is_import_path(spec.name):
+        spec = replace(spec, options={"timeout": REQUEST_TIMEOUT, **spec.options})
+    system = components.build_system(spec)
+    command_set = create_command_set(spec.name, system)
     if listen and not isinstance(system, SupportsClientProtocol):
         raise UserError("--listen is available only for the bundled system `zookeeper`")
     require_client_libraries(system)
@@ -134,6 +132,14 @@ def run_shell(
         if listen:
             shell.listen(cluster)
         return shell.run(cluster)
+
+
+def create_command_set(system_name: str, system: System) -> CommandSet:
+    """Create the commands for a system's operations, which have any name if a user defines them."""
+    is_user_defined = (
+        is_import_path(system_name) or get_system_traits(system_name).plan_defines_client
+    )
+    return CommandSet(system.supports, allow_unknown=is_user_defined)
 
 
 class _ShellTarget(Struct, frozen=True):
@@ -210,11 +216,9 @@ class InteractiveShell:
         self._system = system
         self._terminal = terminal
         self._log = ShellSessionLog(command_set)
-        self._clients = [ShellClientState(node, node) for node in system.nodes]
-        self._current = 0
+        self._current_node = system.nodes[0]
         self._partition = ""
         self._quiet = True
-        self._ended_sessions: set[Any] = set()
         self._targets = [*(role for role in ROLE_TARGETS if role in system.roles), *COUNT_TARGETS]
         self._cluster: BlockingCluster
         self._frontend: ProtocolFrontend | None = None
@@ -228,11 +232,10 @@ class InteractiveShell:
     def run(self, cluster: BlockingCluster) -> int:
         """Execute commands until the input ends, and return the exit code."""
         self._cluster = cluster
-        self._start_sessions()
+        self._greet()
         had_error = False
         while True:
-            prompt = session_log.format_prompt(self._clients[self._current])
-            line = self._terminal.read_line(prompt)
+            line = self._terminal.read_line(f"{self._current_node}> ")
             if line is None:
                 break
 
@@ -251,45 +254,36 @@ class InteractiveShell:
         return EXIT_USAGE if had_error and not self._terminal.is_interactive else EXIT_OK
 
     def on_event(self, op: Op) -> None:
-        """Log and print an event that a client received unprompted, such as a watch notification.
+        """Log and print an event that a client received unprompted, such as a new session.
 
         This may be called while the user is typing a command.
         """
-        for index, client in enumerate(self._clients):
-            if client.session and client.session == op.session:
-                self._update_client(index, op)
         if self._quiet:
             return
         event = self._command_set.format_event(op)
         node = "" if op.node is UNSET else str(op.node)
-        self._log.record_event(
-            self._cluster.now(), "", event, node, self._command_set.format_position(op.position)
-        )
+        self._log.record_event(self._cluster.now(), "", event, node)
         self._terminal.write_line(f"* {event}")
 
     def on_node_error(self, error: ErrorInfo) -> None:
         """Tell the user that a node has crashed."""
         self._terminal.write_line(f"* {error}")
 
-    def _start_sessions(self) -> None:
-        """Wait for a leader, connect one client to each node, and print the shell's greeting."""
+    def _greet(self) -> None:
+        """Wait for a leader, and print the shell's greeting."""
         leader_roles = {"leader", "head"} & self._system.roles
         self._cluster.wait_until(
             lambda view: all(view.nodes_with_role(role) for role in leader_roles)
         )
-        sessions = ""
-        if self._command_set.has_sessions:
-            sessions = "Each node has a client session. "
-            for index, client in enumerate(self._clients):
-                self._send_request(index, ShellRequest(CONNECT, client.home_node))
         self._quiet = False
         self._terminal.write_line(
-            f"{self._name} is up. {sessions}Requests go to {self._clients[0].home_node}; `help` "
-            "lists the commands."
+            f"{self._name} is up. Requests go to {self._current_node}; `help` lists the commands."
         )
         if self._frontend is not None:
             addresses = self._cluster.run_coroutine(self._frontend.listen(CLIENTS))
             self._terminal.write_line(f"Connection string: {','.join(addresses.values())}")
+        elif isinstance(self._system, SupportsClientProtocol):
+            self._terminal.write_line("For other requests, add --listen and use your own client.")
         self._terminal.write_line(self._format_node_table())
 
     def _execute(self, command: parser.ShellCommand, text: str) -> str:
@@ -298,8 +292,11 @@ class InteractiveShell:
         `text` is the line as the user typed it, which is recorded for the `history` command.
         """
         if isinstance(command, parser.RequestCommand):
-            node = self._clients[self._current].node
-            invocation, completion = self._send_request(self._current, command.request)
+            node = self._current_node
+            request = command.request
+            invocation, completion = self._cluster.invoke(
+                self._system.nodes.index(node), request.f, request.value, request.key, node
+            )
             view = self._cluster.view()
             reason = session_log.explain_no_response(node, view, self._partition)
             if completion.code == "not-leader":
@@ -323,46 +320,12 @@ class InteractiveShell:
             return parser.format_help(command.usages)
         return self._format_node_table()
 
-    def _send_request(self, index: int, request: ShellRequest) -> tuple[Op, Op]:
-        """Send a request through client `index`, and return its invocation and completion."""
-        node = UNSET if self._command_set.has_sessions else self._clients[index].home_node
-        invocation, completion = self._cluster.invoke(
-            index, request.f, request.value, request.key, node
-        )
-        if self._command_set.has_sessions:
-            self._update_client(index, completion)
-        return invocation, completion
-
-    def _update_client(self, index: int, op: Op) -> None:
-        """Update what the shell knows about the connection of client number `index`.
-
-        `op` is a completion or an event from that client. Sessions that have ended are remembered,
-        so that a completion which is handled late cannot make its session look alive again.
-        """
-        if op.f == "session" and op.value in ENDED_SESSION_STATES:
-            self._ended_sessions.add(op.session)
-        self._clients[index] = self._clients[index].updated_by(op, self._ended_sessions)
-
     def _switch_node(self, node: NodeId) -> str:
-        """Direct the user's next requests to `node`, and return a status message.
-
-        Each node has a dedicated client. If this node's client had failed over to another node, it
-        is reconnected.
-        """
-        self._current = self._system.nodes.index(node)
-        view = self._cluster.view()
-        if not self._command_set.has_sessions:
-            return f"using {node}" + ("" if node in view.up else ", which is down")
-        if self._clients[self._current].node != node and node in view.up:
-            self._send_request(self._current, ShellRequest(CONNECT, node))
-        client = self._clients[self._current]
-        description = session_log.describe_client(client, self._command_set)
-        if client.node != node:
-            reason = "is down" if node not in view.up else "did not accept the session"
-            description += (
-                f" ({node} {reason}: it may be behind the state that this session has seen)"
-            )
-        return description
+        """Direct the user's next requests to `node`, and return a status message."""
+        self._current_node = node
+        if node not in self._cluster.view().up:
+            return f"using {node}, which is down"
+        return f"using {node}"
 
     def _apply_fault(
         self, command: parser.NodeFaultCommand | parser.PartitionCommand | parser.HealCommand
@@ -384,9 +347,10 @@ class InteractiveShell:
                 fault_commands.format_action_result(node, command.verb, outcome)
                 for (node, _), outcome in zip(node_actions, outcomes, strict=True)
             ]
-            for node, action in node_actions:
-                if isinstance(action, KillNode):
-                    reports += self._fail_over_clients(node)
+            if command.verb == "kill" and self._current_node in dict(node_actions):
+                up_nodes = [node for node in self._system.nodes if node in self._cluster.view().up]
+                if up_nodes:
+                    reports.append(self._switch_node(up_nodes[0]))
             return "\n".join(reports) or fault_commands.explain_no_targets(command)
 
         if self._no_partition_reason:
@@ -417,26 +381,12 @@ class InteractiveShell:
 
         return resolve
 
-    def _fail_over_clients(self, node: NodeId) -> list[str]:
-        """Move the clients of a killed node to nodes that are up, and return the lines to print."""
-        up_nodes = [other for other in self._system.nodes if other in self._cluster.view().up]
-        if not self._command_set.has_sessions:
-            if not up_nodes or self._clients[self._current].home_node != node:
-                return []
-            return [self._switch_node(up_nodes[0])]
-        for index, client in enumerate(self._clients):
-            if client.node == node and up_nodes:
-                self._cluster.invoke_nowait(index, CONNECT, up_nodes[index % len(up_nodes)])
-        return []
-
     def _format_node_table(self) -> str:
-        """Format the table of each node's current state, role, data and client sessions."""
+        """Format the table of each node's current state, role and data."""
         states = self._cluster.fetch_node_states() if self._system.reports_state else {}
-        applied = {
-            node: self._command_set.applied_state(states[node])
+        data = {
+            node: self._command_set.summarize_data(states[node])
             for node in self._system.nodes
             if node in states
         }
-        return session_log.format_node_table(
-            self._cluster.view(), self._clients, applied, self._command_set, self._partition
-        )
+        return session_log.format_node_table(self._cluster.view(), data, self._partition)

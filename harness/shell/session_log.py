@@ -1,19 +1,17 @@
-"""The log of a shell session, with stale read detection, and the shell's status output."""
+"""The log of a shell session, and the shell's status output."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
 
 from msgspec import UNSET, Struct
-from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import ClusterView
 from weaklink.harness.history.formatting import truncate_end
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.shell.command_set_interface import CommandSet
+from weaklink.harness.history.op import OK, Op
+from weaklink.harness.shell.client_commands import CommandSet
 
 # Errors that the state of the cluster may explain.
 AVAILABILITY_ERRORS = ("timeout", "unavailable", "connection-lost", "not-leader")
@@ -27,23 +25,14 @@ class SessionLogEntry(Struct, frozen=True):
     node: str
     command: str
     response: str
-    position: str = ""
 
 
 class ShellSessionLog:
-    """Records a session's operations and events in order, and detects stale reads.
-
-    Operations run one at a time. A read is therefore stale if an earlier write of the same item was
-    acknowledged at a higher log position.
-    """
+    """Records a session's operations and events in order."""
 
     def __init__(self, command_set: CommandSet) -> None:
         self.entries: list[SessionLogEntry] = []
         self._command_set = command_set
-        # The position of each item's latest acknowledged write.
-        self._write_positions: dict[str, Any] = {}
-        self._latest_position: Any = None
-        self._pending_commands: dict[Any, str] = {}  # Each process's oldest unanswered command.
 
     def record_operation(
         self, command: str, invocation: Op, completion: Op, node: str, reason: str
@@ -59,101 +48,28 @@ class ShellSessionLog:
                 with an availability error.
         """
         text = self._command_set.format_response(invocation, completion)
-        accesses = self._command_set.access_set(invocation, completion)
-        position = None if completion.position is UNSET else completion.position
-        position_text = "" if position is None else self._command_set.format_position(position)
-        remark = ""
-        stale = False
-        if position is not None:
-            remark, stale = self._check_staleness(accesses.reads, position, completion.node)
-            self._record_writes(accesses.writes, position)
-        text = "\n".join([text, *self._explain_failure(command, invocation, completion, reason)])
         node = node if completion.node is UNSET else str(completion.node)
-        summary = ("STALE: " if stale else "") + text.split("\n")[0]
-        self.entries.append(SessionLogEntry(invocation.time, node, command, summary, position_text))
-        footer = f"  {node}, {position_text}{remark}" if position_text else ""
-        return f"{text}\n{footer}" if footer else text
+        self.record_event(invocation.time, command, text, node)
+        if reason and completion.type != OK and completion.code in AVAILABILITY_ERRORS:
+            return f"{text}\n  {reason}"
+        return text
 
-    def record_event(
-        self, time: Nanos, command: str, text: str, node: str = "", position: str = ""
-    ) -> None:
-        """Add a fault or an asynchronous event to the table that the `history` command shows.
+    def record_event(self, time: Nanos, command: str, text: str, node: str = "") -> None:
+        """Add a row to the table that the `history` command shows.
 
         Only the first line of `text` is kept. `command` is "" if no command caused the event.
-
-        `node` is the node involved and `position` is a formatted log position; either may be "".
         """
-        self.entries.append(SessionLogEntry(time, node, command, text.split("\n")[0], position))
-
-    def _check_staleness(
-        self, reads: tuple[str, ...], position: Any, node: Any
-    ) -> tuple[str, bool]:
-        """Check whether a read missed an acknowledged write to any of the items in `reads`.
-
-        `position` is the log position at which `node` served the read. Return a remark to show the
-        user ("" if the node was up to date), and whether the read was stale.
-        """
-        writes = [
-            (self._write_positions[item], item) for item in reads if item in self._write_positions
-        ]
-        written, item = max(writes, default=(None, ""))
-        if written is not None and written > position:
-            changed = self._command_set.format_position(written)
-            return (
-                f"; STALE: {item} was changed at {changed}, but {node} has not seen that write",
-                True,
-            )
-        if reads and self._latest_position is not None and self._latest_position > position:
-            latest = self._command_set.format_position(self._latest_position)
-            return f"; {node} is behind: clients have already seen {latest}", False
-        return "", False
-
-    def _record_writes(self, writes: tuple[str, ...], position: Any) -> None:
-        for item in writes:
-            self._write_positions[item] = max(position, self._write_positions.get(item, position))
-            self._latest_position = (
-                position if self._latest_position is None else max(position, self._latest_position)
-            )
-
-    def _explain_failure(
-        self, command: str, invocation: Op, completion: Op, reason: str
-    ) -> list[str]:
-        """Return lines that explain why an operation timed out or found its node unavailable.
-
-        They give `reason`, and name any earlier request of the same client that is still pending.
-        """
-        process = invocation.process
-        is_unavailable = completion.type != OK and completion.code in AVAILABILITY_ERRORS
-        lines = [f"  {reason}"] if reason and is_unavailable else []
-        if (
-            not self._command_set.has_sessions
-            or completion.type == OK
-            or completion.code != "timeout"
-        ):
-            self._pending_commands.pop(process, None)
-            return lines
-        if process in self._pending_commands:
-            earlier = self._pending_commands[process]
-            lines.append(
-                f"  a session's requests complete in order, and {earlier!r} is still pending"
-            )
-        if completion.type == INFO:
-            self._pending_commands.pop(process, None)
-        else:
-            self._pending_commands.setdefault(process, command)
-        return lines
+        self.entries.append(SessionLogEntry(time, node, command, text.split("\n")[0]))
 
     def format_history(self) -> str:
         """Format the commands and events of this shell session as a table, in order of time."""
         if not self.entries:
             return "no commands yet"
-        rows = [("time", "node", "command", "response", "at")]
+        rows = [("time", "node", "command", "response")]
         for entry in sorted(self.entries, key=lambda entry: entry.time):
             command = truncate_end(entry.command, MAX_CELL_WIDTH) or "*"
             response = truncate_end(entry.response, MAX_CELL_WIDTH)
-            rows.append(
-                (f"{entry.time / SECOND:.1f} s", entry.node, command, response, entry.position)
-            )
+            rows.append((f"{entry.time / SECOND:.1f} s", entry.node, command, response))
         return format_table(rows)
 
 
@@ -176,85 +92,17 @@ def format_table(rows: Sequence[tuple[str, ...]]) -> str:
     return "\n".join(line.rstrip() for line in lines)
 
 
-class ShellClientState(Struct, frozen=True):
-    """The state of the shell's client for one home node.
+def format_node_table(view: ClusterView, data: Mapping[NodeId, str], partition: str) -> str:
+    """Format a table of each node's state, role, epoch and data.
 
-    Attributes:
-        home_node: The node that the user selected with `use`.
-        node: The node that the client is connected to now.
-        session: The session ID, or "" if no session is open.
-        last_position: The latest log position that the session has seen, or None.
+    `data` has a summary for each node that reported its data. `partition` describes the active
+    partition, or is "".
     """
-
-    home_node: NodeId
-    node: NodeId
-    session: Any = ""
-    last_position: Any = None
-
-    def updated_by(self, op: Op, ended_sessions: Container[Any] = ()) -> ShellClientState:
-        """Return a copy with the node, session ID and log position that `op` reports.
-
-        `op` is a completion or a session event. The session ID is cleared if it is in
-        `ended_sessions`.
-        """
-        node = self.node if op.node is UNSET else op.node
-        session = self.session if op.session is UNSET else op.session
-        last = self.last_position
-        if op.position is not UNSET and (last is None or session != self.session):
-            last = op.position
-        elif op.position is not UNSET:
-            last = max(last, op.position)
-        return replace(
-            self,
-            node=node,
-            session="" if session in ended_sessions else session,
-            last_position=last,
-        )
-
-
-def format_prompt(client: ShellClientState) -> str:
-    """Return the shell's prompt.
-
-    >>> format_prompt(ShellClientState("n1", "n1")), format_prompt(ShellClientState("n3", "n2"))
-    ('n1> ', 'n3 (session at n2)> ')
-    """
-    suffix = f" (session at {client.node})" if client.node != client.home_node else ""
-    return f"{client.home_node}{suffix}> "
-
-
-def describe_client(client: ShellClientState, command_set: CommandSet) -> str:
-    """Describe a client's node, session and last seen position."""
-    last = (
-        ""
-        if client.last_position is None
-        else f", last {command_set.format_position(client.last_position)}"
-    )
-    return f"using {client.node}, session {client.session or 'not open yet'}{last}"
-
-
-def format_node_table(
-    view: ClusterView,
-    clients: Sequence[ShellClientState],
-    applied: Mapping[NodeId, Any],
-    command_set: CommandSet,
-    partition: str,
-) -> str:
-    """Format a table of each node's state, role, epoch, applied data and sessions.
-
-    `applied` maps nodes to the results of `command_set.applied_state`. `partition` describes the
-    active partition, or is "".
-    """
-    rows = [("node", "state", "role", "epoch", command_set.applied_heading, "sessions")]
+    rows = [("node", "state", "role", "epoch", "data")]
     for node in (*view.nodes, *view.managers):
-        sessions = " ".join(
-            str(client.session) for client in clients if client.node == node and client.session
-        )
         role, epoch = _format_role(node, view)
-        if node in applied:
-            position = command_set.format_position(applied[node])
-        else:
-            position = "?" if node in view.nodes else ""
-        rows.append((node, _node_status(node, view), role, epoch, position, sessions))
+        summary = data.get(node, "?" if node in view.nodes else "")
+        rows.append((node, _node_status(node, view), role, epoch, summary))
     return format_table(rows) + (f"\npartition: {partition}" if partition else "")
 
 

@@ -29,8 +29,7 @@ from weaklink.harness.history.op import Op, invoke
 
 T = TypeVar("T")
 
-# Two logical threads let a client continue after an info. The second one runs the operations of
-# `invoke_nowait`.
+# Two logical threads let a client continue after an info.
 THREADS_PER_CLIENT = 2
 DUMP_TIMEOUT_S = 1.0  # For a node to report its state.
 LEADER_TIMEOUT_S = 10.0  # For the cluster to elect a leader.
@@ -103,15 +102,6 @@ class BlockingCluster:
             f, value, process=THREADS_PER_CLIENT * client_index, key=key, node=node, time=self.now()
         )
         return op, self.run_coroutine(self._invoke(op, THREADS_PER_CLIENT * client_index))
-
-    def invoke_nowait(self, client_index: int, f: str, value: Any) -> None:
-        """Start the operation named `f` on a client, without waiting for its completion.
-
-        `client_index` counts from 0, and `value` is the operation's argument.
-        """
-        thread = THREADS_PER_CLIENT * client_index + 1
-        op = invoke(f, value, process=thread, time=self.now())
-        self._loop.call_soon_threadsafe(self.environment.clients.invoke, InvokeCommand(thread, op))
 
     def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Apply actions to the cluster concurrently, and return their results."""

@@ -64,7 +64,7 @@ CASES = {
     "report": Case("latest", "report.html"),
     "run": Case("good", "PASS"),
     "schema": Case("", '"$schema"'),
-    "shell": Case("zookeeper", "/a", stdin="create /a 1\n"),
+    "shell": Case("zookeeper", "done", stdin="write a 1\n"),
     "shrink": Case("latest --max-time 1ms", "shrunk.yaml", EXIT_FAILED),
     "sweep": Case("site", "coverage.html"),
     "validate": Case("good", "ok"),

@@ -48,80 +48,38 @@ def run_shell(
 def parse_transcript(output: str) -> list[tuple[str, str]]:
     """Return `(command, response)` pairs, omitting asynchronous event lines."""
     output = re.sub(r"^\* .*\n", "", output, flags=re.MULTILINE)
-    parts = re.split(r"^(?:n\d(?: \(session at n\d\))?)> (.*)$", output, flags=re.MULTILINE)
+    parts = re.split(r"^n\d> (.*)$", output, flags=re.MULTILINE)
     return [(parts[i], parts[i + 1].strip()) for i in range(1, len(parts), 2)]
 
 
-def test_stale_read_is_flagged_and_fixed_by_sync(run_token: str) -> None:
-    code, output = run_shell(
-        "create /config old",
-        "use n3",
-        "sync",
-        "partition n3|n1 n2",
-        "use n1",
-        "set /config new",
-        "use n3",
-        "get /config",
-        "sync",
-        "heal",
-        "sync",
-        "get /config",
-        "history",
-    )
-    transcript = parse_transcript(output)
+def test_stale_read_at_a_partitioned_node_is_flagged(run_token: str) -> None:
+    commands = "use n3", "write x old", "partition n3", "use n1", "write x new", "use n3", "read x"
+    # The write may have to wait for an election, and n3 must keep its session until then.
+    timeouts = "--set", "system.timeout=20s", "--set", "system.session_timeout=60s"
+    code, output = run_shell(*commands, "history", extra_args=timeouts)
+    transcript = dict(parse_transcript(output))
     assert code == 0, output
-    assert len(transcript) == 13
-    stale = transcript[7][1]
-    timed_out = transcript[8][1]
-    fresh = transcript[11][1]
-    assert stale.startswith("old "), output
-    assert re.search(r"n3, zxid 1:\d+; STALE: /config was changed at zxid \d+:\d+", stale)
-    assert timed_out.startswith("timed out\n  partition [n3] | [n1 n2] is active"), output
-    assert fresh.startswith("new "), output
-    assert "STALE" not in fresh
-    assert re.search(r"n3    get /config +STALE: old", transcript[12][1])
+    assert transcript["read x"].startswith("old   STALE: x was set to new"), output
+    assert re.search(r"n3    read x +old   STALE", transcript["history"])
     assert wait_for_leaked_processes(run_token, 0) == []
 
 
-def test_killing_leader_elects_another_and_moves_sessions(run_token: str) -> None:
-    code, output = run_shell(
-        "create /x 1", "kill leader", "set /x 2", "use n1", "get /x", "nodes", "start", "nodes"
-    )
+def test_node_table_shows_a_killed_leader_until_it_is_started(run_token: str) -> None:
+    code, output = run_shell("kill leader", "nodes", "start", "nodes")
     transcript = parse_transcript(output)
     assert code == 0, output
-    killed = transcript[1][1].split()[0]
-    assert re.search(r"session 0x\w+ moved to ", output)
-    assert transcript[2][1].endswith(f"zxid {transcript[2][1].rpartition('zxid ')[2]}")
-    assert "set: version 1" in transcript[2][1]
-    assert transcript[4][1].startswith("2 ")
-    assert re.search(rf"^{killed}    down ", transcript[5][1], re.MULTILINE)
-    assert re.search(r" up +leader +[2-9]", transcript[5][1])
-    assert re.search(rf"^{killed}    up ", transcript[7][1], re.MULTILINE)
-    assert wait_for_leaked_processes(run_token, 0) == []
-
-
-def test_watch_fires_once_for_write_through_another_node(run_token: str) -> None:
-    code, output = run_shell(
-        "use n2",
-        "watch /x",
-        "use n1",
-        "create /x 1",
-        "wait 1",
-        "set /x 2",
-        "wait 0.5",
-    )
-    assert code == 0, output
-    events = re.findall(r"^\* watch: (.*) \(zxid \d+:\d+, from (n\d)\)$", output, re.MULTILINE)
-    assert events == [("/x was created", "n2")], output
+    killed = transcript[0][1].split()[0]
+    assert re.search(rf"^{killed}    down ", transcript[1][1], re.MULTILINE)
+    assert re.search(rf"^{killed}    up ", transcript[3][1], re.MULTILINE)
     assert wait_for_leaked_processes(run_token, 0) == []
 
 
 def test_unknown_command_is_reported_and_sets_exit_code(run_token: str) -> None:
-    code, output = run_shell("gte /", "ls /", extra_args=("--nodes", "1"))
+    code, output = run_shell("raed x", "read x", extra_args=("--nodes", "1"))
     assert code == 254
     assert parse_transcript(output) == [
-        ("gte /", "unknown command 'gte': did you mean 'get'?"),
-        ("ls /", "(no children)\n  n1, zxid 1:2"),
+        ("raed x", "unknown command 'raed': did you mean 'read'?"),
+        ("read x", "null"),
     ]
     assert wait_for_leaked_processes(run_token, 0) == []
 
@@ -245,6 +203,14 @@ def test_signal_at_prompt_cleans_up_with_paused_node(signum: int, run_token: str
     assert wait_for_leaked_processes(run_token, 5.0 if signum == signal.SIGKILL else 0) == []
 
 
+def kill_one_node(run_token: str) -> None:
+    for pid in find_processes(run_token):
+        if b"node_main" in Path(f"/proc/{pid}/cmdline").read_bytes():
+            os.kill(pid, signal.SIGKILL)
+            return
+    pytest.fail("no node is running")
+
+
 @pytest.mark.parametrize(("key", "code"), [(b"\x04", 0), (b"\x03", 130)])
 def test_terminal_prints_events_above_input_line(key: bytes, code: int, run_token: str) -> None:
     master_fd, slave_fd = pty.openpty()
@@ -256,10 +222,10 @@ def test_terminal_prints_events_above_input_line(key: bytes, code: int, run_toke
     ):
         os.close(slave_fd)
         read_until(screen, "n1> ")
-        screen.write(b"create -e /mine\n")
-        read_until(screen, "created /mine.*\n.*zxid.*\n.*n1> ")
-        screen.write(b"kill n1\nget /ha")  # The session moves while a line is being typed.
-        read_until(screen, r"\* session 0x\w+ moved to n\d\r\n.*> get /ha")
+        screen.write(b"read y")
+        read_until(screen, "read y")
+        kill_one_node(run_token)  # The shell reports this while a line is being typed.
+        read_until(screen, r"(?s)\* .*\r\n.*> read y")
         screen.write(b"\x15" + key if key == b"\x04" else key)
         if key == b"\x03":  # This is not the shell's controlling terminal.
             process.send_signal(signal.SIGINT)

@@ -21,6 +21,7 @@ from tests.support.suites_plugin import NIGHT_ONLY
 from tests.support.zookeeper_wire import TIMEOUT_S, WireSession, connect_socket, frame
 from weaklink import Cluster, FaultError
 from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.systems.zookeeper.client import register_path
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("zookeeper-protocol")]
 
@@ -164,12 +165,12 @@ def test_shell_shares_its_tree_with_other_clients() -> None:
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as shell:
         assert shell.stdout is not None
         address = next(line for line in shell.stdout if "127.0.0.1:" in line).split()[-1]
-        print("create /shell text", file=shell.stdin, flush=True)
-        assert any("created /shell" in line for line in shell.stdout)
+        print("write shell text", file=shell.stdin, flush=True)
+        assert any("done" in line for line in shell.stdout)
         with closing(WireSession(address)) as session:
-            assert session.call(GetData("/shell", False)).value[0] == b"text"
-            session.call(Create("/wire", b"bytes\xff", OPEN_ACL_UNSAFE, 0))
-        output, _ = shell.communicate("partition clients\nget /wire\nnodes\nheal\n")
+            assert session.call(GetData(register_path("shell"), False)).value[0] == b"text"
+            session.call(Create(register_path("wire"), b"bytes\xff", OPEN_ACL_UNSAFE, 0))
+        output, _ = shell.communicate("partition clients\nread wire\nnodes\nheal\n")
     assert shell.returncode == 0
     assert "[clients] | [n1]" in output
-    assert r"bytes\xff " in output
+    assert r"bytes\xff" in output

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
@@ -18,11 +18,10 @@ from weaklink.harness.contracts.nemesis import (
     Role,
     StartNode,
 )
-from weaklink.harness.contracts.system import System
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import Op, fail, info, invoke, ok
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import fail, invoke, ok
 from weaklink.harness.shell import fault_commands
-from weaklink.harness.shell.command_set_interface import AccessSet, CommandUsage, ShellRequest
+from weaklink.harness.shell.client_commands import CommandSet, ShellRequest
 from weaklink.harness.shell.parser import (
     HealCommand,
     NodeFaultCommand,
@@ -37,11 +36,9 @@ from weaklink.harness.shell.parser import (
     parse_command,
 )
 from weaklink.harness.shell.session_log import (
-    ShellClientState,
     ShellSessionLog,
     explain_no_response,
     format_node_table,
-    format_prompt,
     suggest_leader,
 )
 
@@ -49,40 +46,7 @@ NODES = ("n1", "n2", "n3")
 TARGETS = ("leader", "follower", "majority")
 
 
-class RegisterCommands:
-    """A minimal command set that reads and writes registers."""
-
-    usages = (CommandUsage("read KEY", "a value"), CommandUsage("write KEY VALUE", "a new one"))
-    options: Mapping[str, Any] = {}
-    has_sessions = True
-    applied_heading = "applied"
-
-    def prepare(self, system: System) -> System:
-        return system
-
-    def parse(self, argv: Sequence[str]) -> ShellRequest:
-        return ShellRequest(argv[0], list(argv[1:]))
-
-    def format_response(self, invocation: Op, completion: Op) -> str:
-        return str(completion.value) if completion.type == "ok" else str(completion.error)
-
-    def format_event(self, op: Op) -> str:
-        return str(op.value)
-
-    def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        if completion.type != "ok":
-            return AccessSet()
-        key = invocation.value[0]
-        return AccessSet((key,)) if invocation.f == "read" else AccessSet((), (key,))
-
-    def format_position(self, position: Any) -> str:
-        return f"index {position}"
-
-    def applied_state(self, node_state: NodeState) -> Any:
-        return len(node_state.log)
-
-
-REGISTER_COMMANDS = RegisterCommands()
+REGISTER_COMMANDS = CommandSet({"read", "write"}, allow_unknown=False)
 
 
 def parse_line(line: str) -> Any:
@@ -101,8 +65,8 @@ def resolve_target(target: str) -> tuple[NodeId, ...]:
 @pytest.mark.parametrize(
     ("line", "command"),
     [
-        ("read x", RequestCommand(ShellRequest("read", ["x"]))),
-        ('  write x "a b"  ', RequestCommand(ShellRequest("write", ["x", "a b"]))),
+        ("read x", RequestCommand(ShellRequest("read", key="x"))),
+        ('  write x "a b"  ', RequestCommand(ShellRequest("write", "a b", "x"))),
         ("use n2", UseCommand("n2")),
         ("kill leader n1", NodeFaultCommand("kill", ("leader", "n1"))),
         ("start", NodeFaultCommand("start", ())),
@@ -152,7 +116,10 @@ def test_invalid_command_gives_a_one_line_error_with_a_suggestion(line: str, err
 def test_help_has_every_command() -> None:
     text = format_help(parse_line("help").usages)
     assert all(word in text for word in command_names(REGISTER_COMMANDS))
-    assert format_help(parse_line("help read").usages) == "  read KEY  a value"
+    assert (
+        format_help(parse_line("help read").usages)
+        == "  read KEY  read a value; keys and values are integers or strings"
+    )
 
 
 def test_kill_resolves_roles_and_targets_each_node_once() -> None:
@@ -208,85 +175,27 @@ def test_fault_outcome_is_described_with_its_evidence() -> None:
     assert fault_commands.format_heal_result(ActionResult(False, "x")) == "no partition is active"
 
 
-class SessionLogTester:
-    """A helper that records sequential operations in a session log."""
-
-    def __init__(self) -> None:
-        self.log = ShellSessionLog(REGISTER_COMMANDS)
-        self.time = 0
-
-    def write(self, key: str, position: int, node: str = "n1") -> str:
-        invocation = self._invoke("write", [key, "v"])
-        return self._complete(invocation, ok(invocation, "done", node=node, position=position))
-
-    def read(self, key: str, position: int, node: str = "n3") -> str:
-        invocation = self._invoke("read", [key])
-        return self._complete(invocation, ok(invocation, "v", node=node, position=position))
-
-    def time_out(self, f: str) -> str:
-        invocation = self._invoke(f, ["x"])
-        return self._complete(invocation, (info if f == "write" else fail)(invocation, "timeout"))
-
-    def _invoke(self, f: str, value: Any) -> Op:
-        self.time += SECOND
-        return invoke(f, value, process=0, time=self.time)
-
-    def _complete(self, invocation: Op, completion: Op) -> str:
-        command = f"{invocation.f} {invocation.value[0]}"
-        return self.log.record_operation(command, invocation, completion, "n3", "n3 is paused")
-
-
-def test_read_before_an_acknowledged_write_of_its_key_is_stale() -> None:
-    tester = SessionLogTester()
-    tester.write("x", 9)
-    assert tester.read("x", 7) == (
-        "v\n  n3, index 7; STALE: x was changed at index 9, but n3 has not seen that write"
-    )
-
-
-def test_read_at_or_above_the_write_is_not_stale() -> None:
-    tester = SessionLogTester()
-    tester.write("x", 9)
-    assert tester.read("x", 9) == "v\n  n3, index 9"
-
-
-def test_read_before_a_write_of_another_key_is_only_behind() -> None:
-    tester = SessionLogTester()
-    tester.write("x", 9)
-    assert (
-        tester.read("y", 7) == "v\n  n3, index 7; n3 is behind: clients have already seen index 9"
-    )
-
-
-def test_unacknowledged_write_makes_no_read_stale() -> None:
-    tester = SessionLogTester()
-    tester.time_out("write")
-    assert tester.read("x", 7) == "v\n  n3, index 7"
-
-
-def test_timeout_names_the_node_and_the_earlier_pending_request() -> None:
-    tester = SessionLogTester()
-    assert tester.time_out("read") == "timeout\n  n3 is paused"
-    assert tester.time_out("read") == (
-        "timeout\n  n3 is paused\n"
-        "  a session's requests complete in order, and 'read x' is still pending"
-    )
-    tester.read("x", 1)
-    assert tester.time_out("read") == "timeout\n  n3 is paused"
+def test_only_an_availability_error_is_explained_by_the_active_fault() -> None:
+    log = ShellSessionLog(REGISTER_COMMANDS)
+    read = invoke("read", key="x")
+    responses = [
+        log.record_operation("read x", read, fail(read, code), "n3", "n3 is paused")
+        for code in ("timeout", "refused")
+    ]
+    assert responses == ["timed out\n  n3 is paused", "rejected"]
 
 
 def test_history_has_a_line_for_each_command_and_event() -> None:
-    tester = SessionLogTester()
-    tester.write("x", 9)
-    tester.log.record_event(2 * SECOND, "partition n3", "[n3] | [n1 n2]")
-    tester.read("x", 7)
-    tester.log.record_event(3 * SECOND, "", "x was changed", "n3", "index 9")
-    assert tester.log.format_history().splitlines() == [
-        "time   node  command       response        at",
-        "1.0 s  n1    write x       done            index 9",
+    log = ShellSessionLog(REGISTER_COMMANDS)
+    read = invoke("read", key="x", time=SECOND)
+    log.record_operation("read x", read, ok(read, 5, node="n1"), "n3", "")
+    log.record_event(2 * SECOND, "partition n3", "[n3] | [n1 n2]")
+    log.record_event(3 * SECOND, "", "session expired", "n3")
+    assert log.format_history().splitlines() == [
+        "time   node  command       response",
+        "1.0 s  n1    read x        5",
         "2.0 s        partition n3  [n3] | [n1 n2]",
-        "2.0 s  n3    read x        STALE: v        index 7",
-        "3.0 s  n3    *             x was changed   index 9",
+        "3.0 s  n3    *             session expired",
     ]
 
 
@@ -297,31 +206,12 @@ def test_history_is_sorted_by_time() -> None:
     assert [line.split()[0] for line in log.format_history().splitlines()] == ["time", "1.0", "3.0"]
 
 
-def test_client_follows_its_session_and_keeps_the_highest_position() -> None:
-    client = ShellClientState("n3", "n3", "0x1", 7)
-    completion = ok(invoke("read"), node="n1", session="0x1", position=5)
-    assert client.updated_by(completion) == ShellClientState("n3", "n1", "0x1", 7)
-    assert format_prompt(client.updated_by(completion)) == "n3 (session at n1)> "
-    other = ok(invoke("read"), node="n1", session="0x2", position=5)
-    assert client.updated_by(other) == ShellClientState("n3", "n1", "0x2", 5)
-
-
-def test_late_response_does_not_revive_an_ended_session() -> None:
-    late = ok(invoke("close"), node="n1", session="0x1", position=8)
-    assert ShellClientState("n1", "n1", "0x1", 7).updated_by(late, {"0x1"}) == ShellClientState(
-        "n1", "n1", "", 8
-    )
-
-
 def test_node_table_marks_a_stale_leader() -> None:
     cluster = make_view(up=("n1", "n2"), paused=("n1",))
-    clients = [ShellClientState("n1", "n2", "0x1")]
-    assert format_node_table(
-        cluster, clients, {"n2": 9}, REGISTER_COMMANDS, "[n1] | [n2 n3]"
-    ).splitlines() == [
-        "node  state   role          epoch  applied  sessions",
+    assert format_node_table(cluster, {"n2": "x=9"}, "[n1] | [n2 n3]").splitlines() == [
+        "node  state   role          epoch  data",
         "n1    paused  stale leader  1      ?",
-        "n2    up      leader        2      index 9  0x1",
+        "n2    up      leader        2      x=9",
         "n3    down    follower      2      ?",
         "partition: [n1] | [n2 n3]",
     ]

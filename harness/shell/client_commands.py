@@ -1,21 +1,40 @@
-"""Generic shell commands, for systems that do not define a command set."""
+"""The shell commands that send a request, and the formatting of their results."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
-from msgspec import UNSET, json
+from msgspec import UNSET, Struct, json
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.client.stored_values import decode_stored_value
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import truncate_end
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.shell.command_set_interface import AccessSet, CommandUsage, ShellRequest
+
+
+class CommandUsage(Struct, frozen=True):
+    """A command's syntax, such as "set PATH DATA [VERSION]", and its description."""
+
+    syntax: str
+    description: str
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The command's names. Aliases are separated by slashes, as in "stat/exists"."""
+        return tuple(self.syntax.split()[0].split("/"))
+
+
+class ShellRequest(Struct, frozen=True):
+    """A client operation that was parsed from a command."""
+
+    f: str
+    value: Any = None
+    key: Any = UNSET
+
 
 # Capitalized names are parameters. KEY is the operation's key, and the others form its value.
 KNOWN_COMMANDS = (
@@ -56,8 +75,8 @@ ERROR_MESSAGES = {
 MAX_STATE_WIDTH = 40  # Characters of a node's data in the node table.
 
 
-class DefaultCommandSet:
-    """A CommandSet with one command for each operation that the system supports.
+class CommandSet:
+    """One command for each operation that the system supports.
 
     Operations that are not in KNOWN_COMMANDS are omitted, unless `allow_unknown` is set. They then
     take an optional key and value, like the operations that a plan defines.
@@ -66,27 +85,14 @@ class DefaultCommandSet:
     marked as stale.
     """
 
-    has_sessions = False
-    applied_heading = "data"
-
-    def __init__(self, options: Mapping[str, Any], *, allow_unknown: bool) -> None:
-        self.options = options
-        self.usages: tuple[CommandUsage, ...] = ()
-        self._allow_unknown = allow_unknown
+    def __init__(self, operations: Collection[str], *, allow_unknown: bool) -> None:
+        self.usages = [usage for usage in KNOWN_COMMANDS if usage.names[0] in operations]
+        if allow_unknown:
+            unknown = set(operations) - {usage.names[0] for usage in KNOWN_COMMANDS}
+            for f in sorted(unknown):
+                self.usages.append(CommandUsage(f"{f} [KEY] [VALUE]", "defined by the plan"))
         # For each key: the last acknowledged value, followed by later indeterminate writes.
         self._possible_values: dict[str, list[Any]] = {}
-
-    def prepare(self, system: System) -> System:
-        """Create a shell command for each supported operation, and return `system` unchanged."""
-        known = [usage for usage in KNOWN_COMMANDS if usage.names[0] in system.supports]
-        unknown = (
-            system.supports - {usage.names[0] for usage in known} if self._allow_unknown else ()
-        )
-        generic = [
-            CommandUsage(f"{f} [KEY] [VALUE]", "defined by the plan") for f in sorted(unknown)
-        ]
-        self.usages = (*known, *generic)
-        return system
 
     def parse(self, argv: Sequence[str]) -> ShellRequest:
         """Parse a typed command, such as `write x 5`, into a client request."""
@@ -128,24 +134,7 @@ class DefaultCommandSet:
         """Format an event that a client received as its name followed by its value."""
         return f"{op.f} {_format_value(op.value)}"
 
-    def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        """Return an empty set of the items that an operation read or wrote.
-
-        The shell uses such sets to detect stale reads by log position. This class does not need
-        them, because it detects stale reads by comparing values.
-        """
-        return AccessSet()
-
-    def format_position(self, position: Any) -> str:
-        """Return the text that the shell shows for a node's progress, or "" for none.
-
-        A string `position` is a summary of the node's data, such as "x=1 y=2", and is returned
-        unchanged. Any other value is a log position. Log positions are not shown, because their
-        meaning depends on the system.
-        """
-        return position if isinstance(position, str) else ""
-
-    def applied_state(self, node_state: NodeState) -> Any:
+    def summarize_data(self, node_state: NodeState) -> str:
         """Return a summary of a node's data, such as "x=1 y=2"."""
         state = node_state.state
         if isinstance(state, Mapping):  # A database, which stores values as JSON.
@@ -272,6 +261,8 @@ def _format_value(value: Any) -> str:
     >>> _format_value("a"), _format_value(" "), _format_value([1, "b"]), _format_value(None)
     ('a', '" "', '[1,"b"]', 'null')
     """
+    if isinstance(value, bytes):  # A third-party client wrote it.
+        value = value.decode(errors="backslashreplace")
     return value if isinstance(value, str) and value.strip() else json.encode(value).decode()
 
 

@@ -8,19 +8,17 @@ import pytest
 from msgspec import UNSET
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.cluster.shell import create_command_set
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.runner.building.components import build_system
-from weaklink.harness.runner.plans.shell_commands import select_command_set
-from weaklink.harness.shell.command_set_interface import CommandSet, ShellRequest
-from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SHELL_COMMAND_SETS
+from weaklink.harness.shell.client_commands import CommandSet, ShellRequest
+from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY
 
 
 def prepared_commands(name: str, nodes: int = 3, **options: Any) -> CommandSet:
-    commands = select_command_set(name)
-    commands.prepare(build_system(SystemSpec(name, nodes, options)))
-    return commands
+    return create_command_set(name, build_system(SystemSpec(name, nodes, options)))
 
 
 def command_names(commands: CommandSet) -> set[str]:
@@ -29,10 +27,7 @@ def command_names(commands: CommandSet) -> set[str]:
 
 @pytest.mark.parametrize(
     "name",
-    sorted(
-        {*REGISTRY, *EXTERNAL_SYSTEMS}
-        - {*SHELL_COMMAND_SETS, "program", "services", "compose", "mongodb"}
-    ),
+    sorted({*REGISTRY, *EXTERNAL_SYSTEMS} - {"program", "services", "compose", "mongodb"}),
 )
 def test_system_offers_only_what_it_supports(name: str) -> None:
     options = {"bin": "./node"} if name == "maelstrom" else {}
@@ -156,4 +151,4 @@ def test_node_state_is_shown_for_the_keys_that_were_used(state: Any) -> None:
     for key in ("x", "y"):
         invocation = invoke("write", 0, key=key)
         tester.commands.format_response(invocation, ok(invocation))
-    assert tester.commands.applied_state(make_node_state([], state)) == "x=5 y=a"
+    assert tester.commands.summarize_data(make_node_state([], state)) == "x=5 y=a"
