@@ -302,6 +302,7 @@ def test_product_imports_are_declared() -> None:
 )
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
     local_modules = {"apps", "bench", "docs", "scripts", "tests"}
+    local_modules.add("echo_system")  # See tests/support/standalone/.
     local_modules.add("tiny")  # See docs/examples/tiny.py.
     installed_apart = {ROOT / "apps/bench/applications", ROOT / "apps/bench/published"}
     paths = (

@@ -9,6 +9,7 @@ persists one record on one node. A CRAQ write persists one on each of three node
 from __future__ import annotations
 
 import argparse
+import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -30,7 +31,8 @@ from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import INFO, OK, Op, invoke
 from weaklink.harness.runner.building import components
 
-ECHO_SYSTEM = "weaklink.harness.testing.echo_system:system"
+ECHO_SYSTEM = "echo_system:system"
+ECHO_SYSTEM_DIR = Path(__file__).resolve().parents[2] / "tests/support/standalone"
 
 
 class ClosedLoopLoad:
@@ -109,6 +111,7 @@ def main() -> None:
     parser.add_argument("--concurrency", type=int, default=20)
     args = parser.parse_args()
     echo = args.system == "echo"
+    sys.path.append(str(ECHO_SYSTEM_DIR))
     spec = SystemSpec(ECHO_SYSTEM if echo else args.system, 3, {"timeout": "1s"})
     with tempfile.TemporaryDirectory() as tmp:
         directory = Path(tmp)

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from itertools import count
 from typing import Any
 
+from msgspec import Struct
+
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.rng import random_stream
@@ -26,9 +28,12 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.harness.runner.building import components
-from weaklink.harness.testing.echo_system import EchoNumber
 
 MESSAGES_IN_FLIGHT = 10
+
+
+class EchoNumber(Struct, frozen=True, tag=True):
+    number: int
 
 
 class PingPongNode:

@@ -83,6 +83,3 @@ class ServiceTimes(Options, kw_only=False):
     def __bool__(self) -> bool:
         """Return whether any message has a nonzero processing time."""
         return any(self.receive.values()) or any(self.send.values())
-
-
-NO_SERVICE_TIMES = ServiceTimes()

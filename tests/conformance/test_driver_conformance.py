@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.testing.driver_conformance import (
+from tests.support.conformance.driver_conformance import (
     CONFORMANCE_CHECKS,
     check_pipelined_processes_share_client,
     run_conformance_checks,
 )
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.drivers.sim.driver import SimDriver
 
 DRIVERS = [
     pytest.param(SimDriver, marks=pytest.mark.quick),

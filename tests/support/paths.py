@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -10,6 +11,9 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 NON_LINUX = ROOT / "tests/support/non_linux"  # In PYTHONPATH, it imitates a client without Linux.
+STANDALONE = ROOT / "tests/support/standalone"  # Its files are imported as top-level modules.
+# Lets a script import Weaklink and the tests' support code.
+SCRIPT_PYTHONPATH = os.pathsep.join(map(str, (ROOT / "src", ROOT, STANDALONE)))
 DATA = ROOT / "tests" / "data"
 CORE_PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 PACKAGES = (*CORE_PACKAGES, *(path.parent.name for path in ROOT.glob("*/registrations.py")))

@@ -15,10 +15,10 @@ import time
 from pathlib import Path
 from typing import Any
 
+from tests.support.conformance.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.nemesis import DropLinks, PauseNode, ShapeLinks
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 HAS_DELAY = sys.argv[5:] == ["delay"]
 

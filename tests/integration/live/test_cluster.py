@@ -14,19 +14,19 @@ from typing import Any
 
 import pytest
 
+from tests.support.conformance.driver_conformance import get_view, poll_until
+from tests.support.conformance.scenario import GetView, InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.contracts.nemesis import KillNode, PauseNode, ResumeNode, StartNode, WipeNode
 from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
-from weaklink.harness.testing.driver_conformance import get_view, poll_until
-from weaklink.harness.testing.scenario import GetView, InjectActions, RunOp, WaitFor, run_scenario
 
 pytestmark = pytest.mark.live
 
 CRASHING_SYSTEM_SOURCE = """
-from weaklink.harness.testing.echo_system import EchoNode, EchoSystem
+from echo_system import EchoNode, EchoSystem
 
 class Node(EchoNode):
     def start(self, stored, now):

@@ -9,6 +9,13 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
+from tests.support.conformance.driver_conformance import (
+    ScenarioCoroutine,
+    expect_ok,
+    inject,
+    run_conformance_checks,
+)
+from tests.support.conformance.scenario import RunOp, WaitFor
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import (
@@ -34,13 +41,6 @@ from weaklink.harness.drivers.live.disks.wal import (
     set_sync_delay,
 )
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.driver_conformance import (
-    ScenarioCoroutine,
-    expect_ok,
-    inject,
-    run_conformance_checks,
-)
-from weaklink.harness.testing.scenario import RunOp, WaitFor
 
 
 def open_wal(wal: Path) -> WalFile:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, SCRIPT_PYTHONPATH
 
 pytestmark = pytest.mark.live
 
@@ -28,7 +28,7 @@ def run_slow_disk_node(directory: Path, scenario: str) -> list[Any]:
         capture_output=True,
         check=True,
         timeout=30,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        env={**os.environ, "PYTHONPATH": SCRIPT_PYTHONPATH},
     )
     return [json.loads(line) for line in process.stdout.splitlines()]
 

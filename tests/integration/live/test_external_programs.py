@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 import weaklink
 from tests.support.builders.programs import make_program
+from tests.support.conformance.scenario import GetView, InjectActions, WaitFor, run_scenario
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT, TREES
 from weaklink.harness.base.errors import InfrastructureError
@@ -26,7 +27,6 @@ from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.testing.scenario import GetView, InjectActions, WaitFor, run_scenario
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

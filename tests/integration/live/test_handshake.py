@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import pytest
+from echo_system import EchoNumber, EchoSystem
 
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.network import connections
@@ -22,7 +23,6 @@ from weaklink.harness.drivers.live.network.connections import (
     FramedConnection,
     connect_authenticated,
 )
-from weaklink.harness.testing.echo_system import EchoNumber, EchoSystem
 
 # Listeners normally live as long as their process, so these tests close the loop with ports open.
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from tests.support.conformance.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.connections import MAX_FRAME_BYTES
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 VALUE_SIZE = 900_000
 WRITE_COUNT = MAX_FRAME_BYTES // VALUE_SIZE + 5

@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from echo_system import EchoNode
 from msgspec import Struct, json
 from msgspec.structs import replace
 
+from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
 from weaklink.harness.base.durations import HOUR
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.checker import CheckResult, Verdict
@@ -41,8 +43,6 @@ from weaklink.harness.store.recording import (
     load_recording,
 )
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.testing.echo_system import EchoNode
-from weaklink.harness.testing.scenario import InjectActions, RunOp, run_scenario
 
 pytestmark = pytest.mark.live
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.conformance.scenario import RunOp, run_scenario
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import RunOp, run_scenario
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("network isolation")]
 

@@ -14,9 +14,26 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.support.conformance.driver_conformance import (
+    CONFORMANCE_CHECKS,
+    N1_TO_N2,
+    ScenarioCoroutine,
+    expect_info,
+    expect_ok,
+    inject,
+    run_conformance_checks,
+    send_numbers,
+)
+from tests.support.conformance.scenario import (
+    GetView,
+    InjectActions,
+    ScenarioResult,
+    WaitFor,
+    run_scenario,
+)
 from tests.support.live.leaked_processes import wait_for_leaked_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, SCRIPT_PYTHONPATH
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import (
@@ -41,23 +58,6 @@ from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.testing.driver_conformance import (
-    CONFORMANCE_CHECKS,
-    N1_TO_N2,
-    ScenarioCoroutine,
-    expect_info,
-    expect_ok,
-    inject,
-    run_conformance_checks,
-    send_numbers,
-)
-from weaklink.harness.testing.scenario import (
-    GetView,
-    InjectActions,
-    ScenarioResult,
-    WaitFor,
-    run_scenario,
-)
 
 pytestmark = [
     pytest.mark.live,
@@ -311,7 +311,7 @@ def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.M
 UNPRIVILEGED_RUN_SCRIPT = """
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import WaitFor, run_scenario
+from tests.support.conformance.scenario import WaitFor, run_scenario
 
 def nothing():
     yield WaitFor(0)
@@ -331,7 +331,7 @@ def test_unprivileged_user_gets_root_required_error() -> None:
         capture_output=True,
         text=True,
         check=True,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        env={**os.environ, "PYTHONPATH": SCRIPT_PYTHONPATH},
     )
     assert process.stdout == (
         "hosts: namespaces: only root can create network namespaces here (run `weaklink doctor` "
@@ -375,7 +375,7 @@ def test_signal_to_controller_leaves_nothing(signum: int, run_token: str, tmp_pa
     with subprocess.Popen(
         [sys.executable, script, str(tmp_path), "0", "--hosts", "namespaces"],
         stdout=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        env={**os.environ, "PYTHONPATH": SCRIPT_PYTHONPATH},
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(b"paused")

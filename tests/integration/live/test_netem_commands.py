@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from tests.support.conformance.driver_conformance import N1_TO_N2
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import ShapeLinks
 from weaklink.harness.drivers.live.network import tc_nft_commands
@@ -13,7 +14,6 @@ from weaklink.harness.drivers.live.network.tc_nft_commands import (
     NetemCounters,
     PacketMatch,
 )
-from weaklink.harness.testing.driver_conformance import N1_TO_N2
 
 
 def test_link_packets_are_redirected_to_dedicated_ifb_device() -> None:

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.conformance.scenario import RunOp, run_scenario
 from tests.support.live.leaked_processes import find_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import SECOND
@@ -22,7 +23,6 @@ from weaklink.harness.drivers.live.network.connections import FrameCodec
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.store.run_directory import RunDirectory
-from weaklink.harness.testing.scenario import RunOp, run_scenario
 from weaklink.systems.toy import ToyMessage, ToyRequest
 
 pytestmark = pytest.mark.live

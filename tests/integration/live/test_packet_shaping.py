@@ -6,6 +6,7 @@ If the kernel lacks netem, test_user_mode_linux.py runs the netem cases in one t
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -14,21 +15,22 @@ from pathlib import Path
 import pytest
 
 from tests.support.common_plugin import probe_capabilities
-from tests.support.live.driver_on_hosts import LiveDriverOnHosts
-from tests.support.live.retry_inconclusive import run_until_conclusive
-from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
-from weaklink.harness.drivers.live.network import nftables_fabric
-from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.testing.driver_conformance import (
+from tests.support.conformance.driver_conformance import (
     N1_TO_N2,
     ScenarioCoroutine,
     expect_ok,
     inject,
 )
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
+from tests.support.conformance.scenario import InjectActions, RunOp, WaitFor, run_scenario
+from tests.support.live.driver_on_hosts import LiveDriverOnHosts
+from tests.support.live.retry_inconclusive import run_until_conclusive
+from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
+from tests.support.paths import SCRIPT_PYTHONPATH
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
+from weaklink.harness.drivers.live.network import nftables_fabric
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 pytestmark = [
     pytest.mark.live,
@@ -220,7 +222,8 @@ def test_killed_controller_leaves_no_delay_on_remote_hosts(
     before = list_shaping_state(namespace)
     script = str(Path(__file__).with_name("controller.py"))
     argv = [sys.executable, script, str(tmp_path), "0", "--hosts", ",".join(servers.hosts), "delay"]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE) as process:
+    environment = {**os.environ, "PYTHONPATH": SCRIPT_PYTHONPATH}
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, env=environment) as process:
         try:
             assert process.stdout is not None
             assert process.stdout.readline().startswith(b"paused")

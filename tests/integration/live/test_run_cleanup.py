@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
+from tests.support.conformance.scenario import InjectActions, run_scenario
 from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
-from tests.support.paths import ROOT
+from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.contracts.nemesis import PauseNode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import InjectActions, run_scenario
 
 pytestmark = [
     pytest.mark.live,
@@ -55,7 +55,7 @@ def start_controller(run_dir: Path, base_port: int, *extra_args: str) -> subproc
     return subprocess.Popen(
         [sys.executable, script, str(run_dir), str(base_port), *extra_args],
         stdout=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        env={**os.environ, "PYTHONPATH": SCRIPT_PYTHONPATH},
     )
 
 

@@ -23,11 +23,13 @@ from tests.integration.live.test_log_role_assertion_checks import (
 )
 from tests.integration.live.test_run_isolation import run_in_client
 from tests.support.builders.quorum_store import make_quorum_store_plan
+from tests.support.conformance.driver_conformance import CONFORMANCE_CHECKS, run_conformance_checks
+from tests.support.conformance.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from tests.support.live.driver_on_hosts import LiveDriverOnHosts
 from tests.support.live.leaked_processes import wait_for_leaked_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
-from tests.support.paths import ROOT
+from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import PauseNode
@@ -36,8 +38,6 @@ from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.testing.driver_conformance import CONFORMANCE_CHECKS, run_conformance_checks
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 pytestmark = [
     pytest.mark.live,
@@ -238,7 +238,7 @@ def test_signal_to_controller_cleans_up_with_paused_node(
 ) -> None:
     script = str(Path(__file__).with_name("controller.py"))
     argv = [sys.executable, script, str(tmp_path), "0", "--hosts", ",".join(sshd.hosts)]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT / "src")}
+    environment = {**os.environ, "PYTHONPATH": SCRIPT_PYTHONPATH}
     with subprocess.Popen(argv, stdout=subprocess.PIPE, env=environment) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(b"paused")
@@ -270,7 +270,7 @@ def test_custom_system_runs_on_remote_hosts(
 ) -> None:
     (tmp_path / "own_system.py").write_text(
         "from weaklink.harness.contracts.system import plugin\n"
-        "from weaklink.harness.testing.echo_system import system\n\n\n"
+        "from echo_system import system\n\n\n"
         "@plugin\ndef mine(nodes, **options):\n    return system(nodes=nodes, **options)\n"
     )
     monkeypatch.syspath_prepend(str(tmp_path))

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import make_program
+from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live import backend_selection
@@ -23,7 +24,6 @@ from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.nftables_fabric import ShapingSupport
 from weaklink.harness.drivers.live.network.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
-from weaklink.harness.testing.scenario import InjectActions, RunOp, run_scenario
 
 LOCALHOST = "127.0.0.1"
 NEEDS_NAMESPACES = pytest.mark.needs("network isolation")

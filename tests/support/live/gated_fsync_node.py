@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import uvloop
+from echo_system import EchoRequest, EchoSystem
 
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.drivers.live import control_channel
@@ -29,7 +30,6 @@ from weaklink.harness.drivers.live.network.connections import (
     connect_authenticated,
 )
 from weaklink.harness.drivers.live.node_main import NodeRuntime
-from weaklink.harness.testing.echo_system import EchoRequest, EchoSystem
 
 SECRET = b"of this run"
 
@@ -68,7 +68,7 @@ class NodeTestClient:
         controller_socket, node_socket = socket.socketpair()
         await loop.create_unix_connection(lambda: self.channel, sock=controller_socket)
         await loop.create_unix_connection(lambda: self.node.channel, sock=node_socket)
-        spec = SystemSpec("weaklink.harness.testing.echo_system:system", 1)
+        spec = SystemSpec("echo_system:system", 1)
         self.channel.send(
             control_channel.ConfigureNode(
                 "n1", spec, "1", 1, str(directory / "wal"), {}, LOOPBACK, (0, 0), SECRET

@@ -21,14 +21,8 @@ from apps.tests.integration.conformance.echo_program import (
     EchoProgram,
     EchoProgramClient,
 )
-from weaklink import plugin
-from weaklink.apps.compose.container_spec import ContainerProject, ContainerSpec, NetworkIdentity
-from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, FillDisk, HealLinks, ShapeLinks
-from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing import driver_conformance as suite
-from weaklink.harness.testing.driver_conformance import (
+from tests.support.conformance import driver_conformance as suite
+from tests.support.conformance.driver_conformance import (
     N1_TO_N2,
     ConformanceCheck,
     ScenarioCoroutine,
@@ -37,6 +31,12 @@ from weaklink.harness.testing.driver_conformance import (
     inject,
     send_numbers,
 )
+from weaklink import plugin
+from weaklink.apps.compose.container_spec import ContainerProject, ContainerSpec, NetworkIdentity
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, FillDisk, HealLinks, ShapeLinks
+from weaklink.harness.drivers.live.driver import LiveDriver
 
 PORT = 7000
 

@@ -1,7 +1,7 @@
 """An echo system node as a standalone program that uses only the standard library.
 
 Usage: `echo_node.py NAME DATA_DIR n1=HOST:PORT ...`. Each message is one UDP packet, and each WAL
-record is one line. See harness/testing/echo_system.py for the protocol.
+record is one line. See tests/support/standalone/echo_system.py for the protocol.
 """
 
 import json

@@ -9,6 +9,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from echo_system import EchoSystem
+
 from weaklink import plugin
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.contracts.external_system import (
@@ -24,7 +26,6 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.op import Op, observation, ok
-from weaklink.harness.testing.echo_system import EchoSystem
 
 NODE_SCRIPT = Path(__file__).with_name("echo_node.py")
 

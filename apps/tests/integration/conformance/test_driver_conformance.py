@@ -16,15 +16,15 @@ from apps.tests.support.container_engines import (
     EngineSession,
     on_engines,
 )
-from tests.support.paths import ROOT
-from weaklink.apps.simulation.driver import ProcessSimDriver
-from weaklink.harness.contracts.nemesis import ALL_ACTIONS
-from weaklink.harness.testing.driver_conformance import (
+from tests.support.conformance.driver_conformance import (
     CONFORMANCE_CHECKS,
     EXTERNAL_PROGRAM_OVERRIDES,
     check_pipelined_processes_share_client,
     run_conformance_checks,
 )
+from tests.support.paths import SCRIPT_PYTHONPATH
+from weaklink.apps.simulation.driver import ProcessSimDriver
+from weaklink.harness.contracts.nemesis import ALL_ACTIONS
 
 PROGRAM_OPTIONS = {
     "system": "apps.tests.integration.conformance.echo_program:EchoProgram",
@@ -60,4 +60,4 @@ def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) 
 @pytest.mark.parametrize("group", echo_containers.CONTAINER_CHECKS)
 def test_containers_pass_conformance_suite(engine: EngineSession, group: str) -> None:
     command = (sys.executable, "-m", echo_containers.__name__, group, engine.directory)
-    assert engine.run(*command, PYTHONPATH=str(ROOT)).returncode == 0
+    assert engine.run(*command, PYTHONPATH=SCRIPT_PYTHONPATH).returncode == 0

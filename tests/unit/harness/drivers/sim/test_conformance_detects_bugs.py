@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.support.conformance import driver_conformance as conformance
+from tests.support.conformance.driver_conformance import ConformanceCheck, run_conformance_checks
 from weaklink.harness.contracts.nemesis import ActionResult
 from weaklink.harness.drivers.sim.cluster import (
     SimClient,
@@ -19,8 +21,6 @@ from weaklink.harness.drivers.sim.cluster import (
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
-from weaklink.harness.testing import driver_conformance as conformance
-from weaklink.harness.testing.driver_conformance import ConformanceCheck, run_conformance_checks
 
 _original_apply_fault = SimNetwork.add
 _original_heal = SimNetwork.heal

@@ -7,7 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from echo_system import EchoClient, EchoNode, EchoSystem
 
+from tests.support.conformance.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
@@ -19,8 +21,6 @@ from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.runner.building.components import build_noop_nemesis
-from weaklink.harness.testing.echo_system import EchoClient, EchoNode, EchoSystem
-from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 
 
 def simulate(scenario: Scenario, **options: Any) -> Any:

@@ -1,5 +1,8 @@
 """A minimal system whose operations expose a driver's behavior to the conformance checks.
 
+It is imported as the top-level module `echo_system`, because a run over SSH uploads the whole
+package that contains its system.
+
 Each operation is one request to one node: `op.node`, or else the client's home node.
 
 | f | Value | Effect | Reply |
@@ -54,6 +57,7 @@ from weaklink.harness.contracts.system import (
     StateMachineSystem,
     SystemCapabilities,
     node_names,
+    plugin,
 )
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, info, observation, ok
@@ -300,4 +304,4 @@ class EchoSystem(StateMachineSystem):
         return EchoInvariants()
 
 
-system: Callable[..., EchoSystem] = EchoSystem
+system: Callable[..., EchoSystem] = plugin(EchoSystem)

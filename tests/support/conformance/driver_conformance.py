@@ -17,6 +17,16 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from tests.support.conformance.scenario import (
+    EndRun,
+    GetNewOps,
+    GetView,
+    InjectActions,
+    RunOp,
+    ScenarioResult,
+    WaitFor,
+    run_scenario,
+)
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
 from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.nemesis import (
@@ -43,16 +53,6 @@ from weaklink.harness.contracts.nemesis import (
     WipeNode,
 )
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
-from weaklink.harness.testing.scenario import (
-    EndRun,
-    GetNewOps,
-    GetView,
-    InjectActions,
-    RunOp,
-    ScenarioResult,
-    WaitFor,
-    run_scenario,
-)
 
 DriverFactory = Callable[[], Driver]
 ScenarioCoroutine = Generator[Any, Any, Any]

@@ -36,7 +36,7 @@ from weaklink.harness.contracts.driver import (
     WakeCommand,
 )
 from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView
-from weaklink.harness.contracts.service_time import NO_SERVICE_TIMES, ServiceTimes
+from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
 
@@ -229,11 +229,14 @@ class _ScenarioInterpreter:
         self.ops.append(structs.replace(op, index=len(self.ops)))
 
 
+NO_SERVICE_TIMES = ServiceTimes()
+
+
 def run_scenario(
     driver: Driver,
     scenario: Scenario,
     *,
-    system: str | System = "weaklink.harness.testing.echo_system:system",
+    system: str | System = "echo_system:system",
     seed: int | str = 1,
     concurrency: int = 5,
     directory: Path | None = None,
