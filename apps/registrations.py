@@ -83,6 +83,9 @@ FAILURE_SECTIONS = {
     "sweep_case": "weaklink.apps.sweep.report.extension:render_case_markdown",
     "sequence": "weaklink.apps.services.report.extension:render_sequence_markdown",
 }
+FUZZ_SUPPORT = {"application": "weaklink.apps.services.fuzzing:ApplicationFuzzSupport"}
+FAULT_VARIATIONS = {"http": "weaklink.apps.intercept.http_variation:HTTP_VARIATION"}
+ACCEPTED_FILE_FORMATS = {"sweep": "weaklink.apps.sweep.acceptance:AcceptedFindings"}
 PAGE_MARKS = {
     "step": "weaklink.apps.services.report.page_marks:mark_steps",
     "stub-call": "weaklink.apps.services.report.page_marks:mark_stub_calls",

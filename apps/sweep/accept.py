@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from weaklink.apps.sweep.acceptance import load_accepted_findings
 from weaklink.apps.sweep.effects.records import EffectOutcome
 from weaklink.apps.sweep.result import STATE_FILE, SweepState, load_sweep_state
 from weaklink.apps.sweep.session_spec import SweepFinding
@@ -20,7 +21,7 @@ from weaklink.harness.search.accept import (
     accept_campaign_failures,
     load_last_campaign,
 )
-from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
+from weaklink.harness.search.accepted_file import get_accepted_path, save_accepted
 
 _OUTCOMES = ("failed", *map(str, EffectOutcome))
 
@@ -111,7 +112,7 @@ def _accept_sweep_findings(
     plan_file: Path, results_dir: Path, reason: str, selection: FindingSelection
 ) -> AcceptanceUpdate:
     path = get_accepted_path(plan_file)
-    accepted = load_accepted(path)
+    accepted = load_accepted_findings(path)
     states = _load_last_sweep(plan_file, results_dir)
     findings = [finding for state in states for finding in state.findings]
     labels = [request.label for state in states for request in state.requests]

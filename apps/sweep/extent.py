@@ -6,11 +6,11 @@ from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
+from weaklink.apps.sweep.acceptance import SweepScope
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.result import CaseResult
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.search.acceptance import SweepScope
 
 UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
 

@@ -8,6 +8,7 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
+from weaklink.apps.sweep.acceptance import AcceptedFindings
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.records import (
     ChangeKind,
@@ -24,7 +25,6 @@ from weaklink.apps.sweep.session_spec import (
     SweepFinding,
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase
-from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.signature import get_finding_code
 
 StoreTable: TypeAlias = tuple[str, str]

@@ -10,6 +10,7 @@ from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.intercept.traffic import UndecodedTraffic
 from weaklink.apps.plan_sections import COMPOSE, SweepSection
 from weaklink.apps.sweep import gaps
+from weaklink.apps.sweep.acceptance import AcceptedFindings
 from weaklink.apps.sweep.baseline import SweepBaseline
 from weaklink.apps.sweep.case_table import CaseTable
 from weaklink.apps.sweep.coverage import CoverageTable
@@ -26,7 +27,6 @@ from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import SearchEvent
 from weaklink.harness.store.run_result import RunResult

@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import Step
+from weaklink.apps.sweep.acceptance import AcceptedFindings
 from weaklink.apps.sweep.effects.records import Difference
 from weaklink.apps.sweep.report import sweep_report
 from weaklink.apps.sweep.report.sweep_report import CaseReport, SweepReport
@@ -31,7 +32,6 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report import junit
-from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.store.run_result import RunResult
 

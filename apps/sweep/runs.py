@@ -7,7 +7,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.steps import StepEffect
-from weaklink.apps.plan_sections import COMMAND, SweepSection, decode_session, encode_session
+from weaklink.apps.plan_sections import (
+    COMMAND,
+    SweepSection,
+    decode_session,
+    encode_session,
+    get_session,
+)
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.request_cases import make_case_spec
 from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, SweepTask
@@ -135,7 +141,12 @@ class RunPlanner:
         ensure_inside(self._results_dir, path)
         self._directory.mkdir(parents=True, exist_ok=True)
         path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
-        return PlannedRun(replace(plan, path=path), is_minimal=True, is_cancelable=True)
+        return PlannedRun(
+            replace(plan, path=path),
+            is_minimal=True,
+            is_cancelable=True,
+            replays_failure=get_session(plan) is None,
+        )
 
 
 def _add_session(plan: Plan, spec: SessionSpec) -> Plan:

@@ -14,6 +14,7 @@ from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.plan_sections import COMPOSE, SweepSection, has_scenario
 from weaklink.apps.requirements import require_apps_extra
 from weaklink.apps.sweep import gaps, sweep_cases
+from weaklink.apps.sweep.acceptance import load_accepted_findings
 from weaklink.apps.sweep.admission import RunAdmission
 from weaklink.apps.sweep.baseline import SweepBaseline
 from weaklink.apps.sweep.case_table import CaseTable
@@ -43,7 +44,7 @@ from weaklink.harness.runner.executors.process_pool import preload_modules
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
-from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
+from weaklink.harness.search.accepted_file import get_accepted_path
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_source import (
@@ -132,7 +133,7 @@ class _SweepSource(CaseSource[SweepResult]):
     ) -> None:
         assert plan.path is not None
         source = str(plan_loader.relative_to_cwd(plan.path))
-        accepted = load_accepted(get_accepted_path(plan.path))
+        accepted = load_accepted_findings(get_accepted_path(plan.path))
         observe = plan.get_section(SweepSection).observe
         ignored = (*observe.ignore, *accepted.ignore, *sweep.ignore)
         plan = plan.with_section(SweepSection, observe=replace(observe, ignore=ignored))

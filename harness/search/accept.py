@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
-from weaklink.harness.search.acceptance import CampaignFailure
 from weaklink.harness.search.accepted_file import (
+    CampaignFailure,
     get_accepted_key,
     get_accepted_path,
     load_accepted,

@@ -1,29 +1,66 @@
-"""Read and write the file of accepted differences."""
+"""Read and write the file of accepted failures."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Collection, Iterator
+from itertools import chain
 from pathlib import Path
+from typing import Annotated
 
 import yaml
+from msgspec import Meta
 
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
-from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionErrors,
+    Options,
+    convert_options,
+    dump_options,
+)
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.runner.plans.plan_loader import (
     USER_PLANS_DIR,
     list_bundled_roots,
     relative_to_cwd,
 )
-from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.run_directory import write_atomic
 
 _HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
 
+Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
+
+
+class CampaignFailure(Options):
+    """A failure of a plan's runs that does not fail `chaos` or `fuzz`."""
+
+    signature: Annotated[str, Meta(min_length=1)]
+    reason: Reason
+
+    def __str__(self) -> str:
+        return self.signature
+
+
+class AcceptedFile(Options):
+    """The contents of a file of accepted failures."""
+
+    campaign_failures: tuple[CampaignFailure, ...] = ()
+
+    @property
+    def campaign_reasons(self) -> dict[str, str]:
+        """The reason for each signature that `chaos` and `fuzz` accept."""
+        return {entry.signature: entry.reason for entry in self.campaign_failures}
+
+
+# The subclasses with which other searches keep their own keys in the same file.
+ACCEPTED_FILE_FORMATS = ExtensionPoint[type[AcceptedFile]]("ACCEPTED_FILE_FORMATS")
+
 
 def get_accepted_path(plan_file: Path) -> Path:
-    """Return the file of accepted differences that belongs to a plan or a Compose file.
+    """Return the file of accepted failures that belongs to a plan.
 
     A bundled plan's file is under ./plans, because the installation may be read-only, and is not
     part of the user's repository.
@@ -39,27 +76,25 @@ def get_accepted_key(plan_file: Path) -> str:
     return str(relative_to_cwd(get_accepted_path(plan_file)))
 
 
-def load_accepted(path: Path) -> AcceptedFindings:
-    """Read a file of accepted differences. A missing or empty file accepts nothing.
+def load_accepted(path: Path) -> AcceptedFile:
+    """Read a file of accepted failures. A missing or empty file accepts nothing.
 
     Raises:
         PlanError: With every problem in the file, and its line.
     """
     if not path.exists():
-        return AcceptedFindings()
+        return AcceptedFile()
     issues: list[ValidationIssue] = []
     try:
         tree = parse_yaml_file(path, {}, issues)
     except PlanError as error:
         if error.issues[0].code == OptionCode.MISSING_KEY:
-            return AcceptedFindings()
+            return AcceptedFile()
         raise
     # Deleting the last entry of a list leaves its key without a value.
-    data: object = {
-        key: [] if value is None else value for key, value in tree.to_builtins().items()
-    }
+    data = {key: [] if value is None else value for key, value in tree.to_builtins().items()}
     try:
-        accepted = convert_options(AcceptedFindings, data)
+        accepted = convert_options(_choose_format(data), data)
     except OptionErrors as errors:
         issues += [
             tree.locate_issue(problem.path, problem.message, problem.code)
@@ -70,16 +105,27 @@ def load_accepted(path: Path) -> AcceptedFindings:
     return accepted
 
 
-def save_accepted(path: Path, accepted: AcceptedFindings) -> None:
-    """Write a file of accepted differences, with one line for each deviation.
+def _choose_format(keys: Collection[str]) -> type[AcceptedFile]:
+    """Return the first format that has all the keys, or else the last, to report the others."""
+    for file_format in chain([AcceptedFile], ACCEPTED_FILE_FORMATS.values()):
+        if set(keys).issubset(file_format.__struct_fields__):
+            break
+    return file_format
+
+
+def save_accepted(path: Path, accepted: AcceptedFile) -> None:
+    """Write a file of accepted failures, with one line for each item of a list within an entry.
 
     Raises:
         UserError: If the file cannot be written.
     """
-    root = yaml.representer.SafeRepresenter(sort_keys=False).represent_data(dump_options(accepted))
-    for entry in _list_items(root, "differences"):
-        for deviation in _list_items(entry, "deviations"):
-            deviation.flow_style = True
+    document = dump_options(accepted)
+    if failures := document.pop("campaign_failures", None):
+        document["campaign_failures"] = failures  # They follow the keys of other formats.
+    root = yaml.representer.SafeRepresenter(sort_keys=False).represent_data(document)
+    for entry in _find_listed_mappings(root):
+        for item in _find_listed_mappings(entry):
+            item.flow_style = True
     text = yaml.serialize(root, allow_unicode=True, width=math.inf)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -88,5 +134,7 @@ def save_accepted(path: Path, accepted: AcceptedFindings) -> None:
         raise UserError(f"{path}: cannot be written: {error.strerror}") from None
 
 
-def _list_items(mapping: yaml.Node, key: str) -> list[yaml.MappingNode]:
-    return [item for name, items in mapping.value if name.value == key for item in items.value]
+def _find_listed_mappings(mapping: yaml.Node) -> Iterator[yaml.MappingNode]:
+    for _, value in mapping.value:
+        if isinstance(value, yaml.SequenceNode):
+            yield from (item for item in value.value if isinstance(item, yaml.MappingNode))

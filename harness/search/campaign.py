@@ -18,7 +18,6 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.apps.plan_sections import get_session
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError, WeaklinkError
@@ -131,7 +130,7 @@ class RunTask(Struct, frozen=True):
         known_signatures: Failures that were already seen. A recurrence is only counted.
         retried_signature: The failure of which the plan is a saved example, or "".
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        is_screening: As in `PlannedRun`, like `is_cancelable` and `base_file`.
+        is_screening: As in `PlannedRun`, like `is_cancelable`, `base_file` and `replays_failure`.
         accepted_failures: The reason for each signature that is accepted for `base_file`.
     """
 
@@ -144,6 +143,7 @@ class RunTask(Struct, frozen=True):
     is_cancelable: bool = False
     base_file: Path | None = None
     accepted_failures: Mapping[str, str] = {}
+    replays_failure: bool = True
 
     @property
     def is_shrunk_example(self) -> bool:
@@ -433,6 +433,7 @@ class Campaign(Generic[R]):
             is_minimal=run.is_minimal,
             is_screening=run.is_screening,
             is_cancelable=run.is_cancelable,
+            replays_failure=run.replays_failure,
             base_file=run.base_file,
             accepted_failures=self._load_accepted_failures(run.base_file),
         )
@@ -651,7 +652,7 @@ def _execute_task(
                 retention=Retention.NONE if task.is_screening else retention,
                 known_failures=task.known_signatures,
                 accepted_failures=task.accepted_failures,
-                replay_failure=not get_session(task.plan),
+                replay_failure=task.replays_failure,
                 is_cancelable=task.is_cancelable,
             ),
         )

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from weaklink.apps.services.building.checkers import list_declared_operations
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import FindingCode
@@ -14,8 +13,8 @@ from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import OK
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
+from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.store.run_result import RunResult
 
 MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.
@@ -159,7 +158,7 @@ class CampaignEvidence:
             if (
                 not counts[OK]
                 and counts.total() >= MIN_ATTEMPTS
-                and not _is_optional(base, operation)
+                and not get_fuzz_support(base.kind).is_optional(base, operation)
             ):
                 message = (
                     f"none of {counts.total():,} `{operation}` operations of {subject} succeeded"
@@ -172,8 +171,3 @@ def _make_gap(base: Plan, code: GapCode, message: str) -> Sequence[Gap]:
     if base.driver.deterministic and is_import_path(base.system.name):
         remedy += " or `driver_options.max_events`"
     return mark_accepted([Gap(code, message, f"{remedy}.")], base.accept_gaps)
-
-
-def _is_optional(base: Plan, operation: str) -> bool:
-    declared = list_declared_operations(build_plan(base), [operation]).get(operation)
-    return declared is None or declared.min_ok_ops == 0

@@ -1,4 +1,4 @@
-"""The interface through which `chaos`, `fuzz` and `sweep` tell a campaign what to run."""
+"""The interface through which a search, such as `chaos` or `fuzz`, tells a campaign what to run."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ class PlannedRun(Struct, frozen=True):
         is_cancelable: Whether the source may stop during the run, which then leaves no files.
         base_file: The plan file whose accepted failures apply to the run, if any.
         command: The command that reproduces the run, if that is not a run of its plan file.
+        replays_failure: Whether a simulated failure is repeated, to see if it reproduces.
     """
 
     plan: Plan
@@ -39,6 +40,7 @@ class PlannedRun(Struct, frozen=True):
     is_cancelable: bool = False
     base_file: Path | None = None
     command: str = ""
+    replays_failure: bool = True
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.

@@ -3,32 +3,25 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import combinations, count
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.observed_steps import get_steps
-from weaklink.apps.intercept.steps import StepEvent
-from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.executors.execution import ExecutorConfig
-from weaklink.harness.runner.executors.subprocess_run import run_timeout
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,
@@ -38,6 +31,7 @@ from weaklink.harness.search.campaign_gaps import (
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
+from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.random_plans import (
     FULL_ROUND_PERIOD,
     ROUNDS_PER_ORDER,
@@ -47,7 +41,7 @@ from weaklink.harness.search.random_plans import (
     list_fuzzable_settings,
     select_base_plans,
 )
-from weaklink.harness.search.random_plans.fault_schedules import get_excluded_faults
+from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory, get_excluded_faults
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
 
@@ -81,7 +75,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._not_run = self._select_required_plans() if self._is_search else set()
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
-        self._recording_gaps: list[Gap] = []
+        self._samplers: dict[str, SamplerFactory] = {}
+        self._sampler_gaps: list[Gap] = []
         self._fault_runs = Counter[str]()
         self._overlaps: dict[str, set[FaultPair]] = {plan.system.name: set() for plan in self.plans}
 
@@ -102,12 +97,19 @@ class _FuzzSource(CaseSource[CampaignResult]):
             )
         yield from _describe_search_space(plans)
         yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
-        steps, self._recording_gaps = _record_application_steps(plans, self._executor)
-        yield (self._plan_run(seed, steps) for seed in self._seeds)
+        self._prepare_samplers()
+        yield map(self._plan_run, self._seeds)
 
-    def _plan_run(self, seed: int, steps: Mapping[str, Sequence[StepEvent]]) -> PlannedRun:
+    def _prepare_samplers(self) -> None:
+        for kind in dict.fromkeys(plan.kind for plan in self.plans):
+            plans = [plan for plan in self.plans if plan.kind == kind]
+            samplers, gaps = get_fuzz_support(kind).prepare_samplers(plans, self._executor)
+            self._samplers.update(samplers)
+            self._sampler_gaps += gaps
+
+    def _plan_run(self, seed: int) -> PlannedRun:
         base = self.plans[choose_base_index(self.plans, seed)]
-        return PlannedRun(generate_plan(self.plans, seed, steps), base_file=base.path)
+        return PlannedRun(generate_plan(self.plans, seed, self._samplers), base_file=base.path)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         settings = get_generated_values(plan, self.plans)
@@ -123,7 +125,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
 
     def list_gaps(self) -> Sequence[Gap]:
         return [
-            *self._recording_gaps,
+            *self._sampler_gaps,
             *find_plans_not_run(self.plans, self._not_run),
             *(gap for verdicts in self._verdicts for gap in verdicts.find_gaps()),
             *(self._evidence.find_gaps() if self._is_search else ()),
@@ -169,54 +171,6 @@ def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
             "these settings are randomized, unless the plan's `overrides` key sets them: "
             f"{', '.join(setting_names)}"
         )
-
-
-def _record_application_steps(
-    plans: Sequence[Plan], executor: ExecutorConfig
-) -> tuple[dict[str, Sequence[StepEvent]], list[Gap]]:
-    """Run each application briefly without faults, and return its steps by the plan's name.
-
-    An application has custom operations, and no replicas with roles. The seed is fixed, so that
-    the campaign's seed alone reproduces a generated plan. A plan whose steps cannot be recorded has
-    a gap instead.
-    """
-    recordings = {
-        plan.name: replace(make_recording_plan(plan), seed=0)
-        for plan in plans
-        if plan.has_opaque_operations and not _has_elections(ResolvedPlan(plan).system)
-    }
-    if not recordings:
-        return {}, []
-
-    names = list(recordings)
-    jobs = executor.parallelism(plans)
-    results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
-    steps = dict[str, Sequence[StepEvent]]()
-    gaps = list[Gap]()
-    for index, plan, result in results:
-        if isinstance(result, tuple):
-            steps[names[index]] = result
-            continue
-        message = f"the steps of {names[index]} could not be recorded: {first_clause(str(result))}"
-        remedy = "Run `weaklink sweep` on the plan to see the whole error."
-        gaps += mark_accepted([Gap(GapCode.STEPS_NOT_RECORDED, message, remedy)], plan.accept_gaps)
-    return steps, gaps
-
-
-def _has_elections(system: System) -> bool:
-    groups = list(system.services.values()) if system.services else [system.nodes]
-    replicated = [nodes for nodes in groups if len(nodes) > 1]
-    assert isinstance(system, ExternalSystem)
-    return any(system.service_of(nodes[0]).roles for nodes in replicated)
-
-
-def _record_steps(plan: Plan) -> tuple[StepEvent, ...] | WeaklinkError:
-    try:
-        return get_steps(run_plan(plan, RunOptions(retention=Retention.NONE)))
-    except UserError:  # The plan's system or hosts do not support steps.
-        return ()
-    except WeaklinkError as error:
-        return error
 
 
 def _load_base_plans(

@@ -57,6 +57,7 @@ from weaklink.harness.plan.schema import (
 from weaklink.harness.runner.building import build, components
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans import plan_info
+from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
 from weaklink.harness.search.random_plans import RESEED_OPTIONS
 from weaklink.harness.search.random_plans.boundary_values import sample_low_thresholds
 from weaklink.harness.search.random_plans.cluster_config import (
@@ -688,7 +689,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
     fuzzable = sorted(workload.options.keys() & FUZZABLE_WORKLOAD_OPTIONS - {"keys"})
     yield _round_times(plan)
     yield replace(plan, burst_on_role_change=0)
-    yield replace(plan, nemesis=tuple(map(_affect_every_request, plan.nemesis)))
+    yield replace(plan, nemesis=tuple(map(_simplify_fault, plan.nemesis)))
     yield replace(
         plan,
         pinned_clients=PinnedClients(),
@@ -737,11 +738,9 @@ def _generate_smaller_clusters(plan: Plan) -> Iterable[Plan]:
             yield replace(plan, concurrency=clients, ops=ops)
 
 
-def _affect_every_request(fault: ComponentSpec) -> ComponentSpec:
-    """Remove the `probability` of an `http` fault, so that fewer requests suffice to fail."""
-    if fault.name != "http":
-        return fault
-    return ComponentSpec(fault.name, _omit_keys(fault.options, "probability"))
+def _simplify_fault(fault: ComponentSpec) -> ComponentSpec:
+    variation = FAULT_VARIATIONS.get(fault.name)
+    return variation.simplify(fault) if variation else fault
 
 
 # Time helpers.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from weaklink.apps.intercept.steps import Step, StepEffect, StepFault
+from weaklink.apps.sweep.acceptance import AcceptedFindings
 from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Deviation,
@@ -16,7 +17,6 @@ from weaklink.apps.sweep.report.sweep_report import SweepReport
 from weaklink.apps.sweep.result import CaseResult, report_case
 from weaklink.apps.sweep.session_spec import RequestId
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepStatus
-from weaklink.harness.search.acceptance import AcceptedFindings
 
 REQUEST = RequestId("order", "POST /orders")
 

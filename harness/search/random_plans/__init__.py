@@ -18,7 +18,6 @@ from random import Random
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import StepEvent
 from weaklink.harness.base.durations import SECOND, serialize_duration
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -36,7 +35,7 @@ from weaklink.harness.search.random_plans.cluster_config import (
     randomize_config,
     try_changes,
 )
-from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
+from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 from weaklink.harness.search.random_plans.run_size import (
     LONG_RUN_MAX_EVENTS,
@@ -135,11 +134,11 @@ def _is_recipe(plan: Plan) -> bool:
 
 
 def generate_plan(
-    plans: Sequence[Plan], seed: int, steps: Mapping[str, Sequence[StepEvent]] = {}
+    plans: Sequence[Plan], seed: int, samplers: Mapping[str, SamplerFactory] = {}
 ) -> Plan:
     """Return a random variation of one of the base `plans`, determined by `seed`.
 
-    `steps` has the recorded steps of applications, by the name of the base plan.
+    `samplers` has what replaces `FaultSampler`, by the name of the base plan.
     """
     rng = Random(seed)
     base = plans[choose_base_index(plans, seed)]
@@ -183,7 +182,8 @@ def generate_plan(
         keep_probability = 1 if keeps_faults else 0
     current = _keep_base_faults(current, base, keep_probability, rng)
     sources = plans if driver is DriverKind.SIM else [base]
-    sampler = FaultSampler(current, sources, rng, steps.get(base.name, ()))
+    create_sampler = samplers.get(base.name, FaultSampler)
+    sampler = create_sampler(current, sources, rng)
     return _add_random_faults(current, strategy, sampler, rng)
 
 

@@ -8,14 +8,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import DISK, REPEATABLE_EFFECTS, StepEffect, StepEvent
-from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
     CORRUPT_FILE,
     FAULT_ALIASES,
     TRIGGER_NODE,
@@ -27,6 +23,7 @@ from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_trigger
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.follow_up_faults import (
@@ -43,17 +40,15 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
 from weaklink.nemesis.target import ONE_OF, to_explicit_form
 
 # Sampled more often than the others.
-FAVORED_KINDS = ("partition", "partition", "kill", "membership", "http", "http")
+FAVORED_KINDS = ("partition", "partition", "kill", "membership")
 # The kinds of base plan faults that may be given a new schedule.
-RESCHEDULABLE_KINDS = frozenset({*STANDARD_FAULTS, *RECONFIGURATIONS, "http"})
+RESCHEDULABLE_KINDS = frozenset({*STANDARD_FAULTS, *RECONFIGURATIONS, *FAULT_VARIATIONS})
 # The range of fault durations. Programs take longer than state machines to start and to time out.
 FAULT_DURATIONS_MS = {
     DriverKind.SIM: (20, 3000),
     DriverKind.PROCESS_SIM: (300, 8000),
     DriverKind.LIVE: (1000, 8000),
 }
-STEP_FAULT_WEIGHT = 5  # Each other kind has a weight from 1 to 3.
-HTTP_SCOPE_KEYS = frozenset({"links", "targets", "clients", "method", "path"})
 WEIGHTED_PARTITION_SHAPES = ("one-way", "one-way", "bridge", "majorities-ring")
 
 
@@ -62,51 +57,17 @@ def get_excluded_faults(plan: Plan) -> Mapping[str, str]:
     return ResolvedPlan(plan).system.capabilities.excluded_faults
 
 
-def _list_targets(system: System) -> list[str]:
-    """Return the possible fault targets: nodes and roles, or services and their nodes."""
-    if services := system.services:
-        one_of_service = [f"{name}.one" for name, nodes in services.items() if len(nodes) > 1]
-        return [*services, *one_of_service, *all_node_ids(system)]
-    return [*system.nodes, *sorted(system.roles)]
-
-
-def _list_links(steps: Sequence[StepEvent]) -> list[tuple[str, str]]:
-    """Return the pairs of services between which there was traffic."""
-    links = {(event.step.sender, event.step.receiver) for event in steps}
-    return sorted(
-        (sender, receiver)
-        for sender, receiver in links
-        if sender != receiver and {CLIENTS, DISK}.isdisjoint((sender, receiver))
-    )
-
-
-def _select_active_targets(
-    targets: Sequence[str], system: System, steps: Sequence[StepEvent]
-) -> list[str]:
-    """Return the targets that belong to a service that sent or received a request."""
-    active = {name for event in steps for name in (event.step.sender, event.step.receiver)}
-    active |= {node for name in active for node in system.services.get(name, ())}
-    return [target for target in targets if target.partition(".")[0] in active] or list(targets)
-
-
 class FaultSampler:
     """Samples faults for a plan, among those that its system tolerates.
 
     Many of the faults target the same node or role, so that they interact.
     """
 
-    def __init__(
-        self,
-        resolved: ResolvedPlan,
-        plans: Sequence[Plan],
-        rng: Random,
-        steps: Sequence[StepEvent] = (),
-    ) -> None:
+    def __init__(self, resolved: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> None:
         """Prepare to generate random faults for the system of a plan.
 
         Besides the standard fault kinds, the faults in `plans`, the fuzzer's base plans, may be
-        reused. If an application's `steps` were recorded, faults hit only the services and links
-        that had traffic, and start at a step instead of at a log line or a file change.
+        reused.
         """
         plan = resolved.plan
         system = resolved.system
@@ -120,18 +81,9 @@ class FaultSampler:
         self._system_durations_ms = [time / MS for time in times]
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
+        self._schedule_modes = ["interval", "at", "trigger"]
 
-        self._targets = _list_targets(system)
-        self._links = _list_links(steps)
-        self._step_cases: Sequence[sweep_cases.SweepCase] = ()
-        if steps:
-            assert isinstance(system, ExternalSystem)
-            self._targets = _select_active_targets(self._targets, system, steps)
-            # Passing is_simulated=False leaves out power failures.
-            targets = sweep_cases.find_sweep_targets(system, is_simulated=False)
-            self._step_cases = sweep_cases.list_cases(
-                steps, targets, sweep_cases.DEFAULT_TIME_LIMIT, depth=2
-            )
+        self._targets = self._list_targets()
         self._focus_target = rng.choice(self._targets)
         self._focus_probability = rng.choice((0.3, 0.9))
         self._single_target = self._focus_target if len(system.services) > 1 else "one"
@@ -149,18 +101,26 @@ class FaultSampler:
             kinds.discard("replace")
         # A kind that is listed several times is sampled more often.
         self._kinds = sorted(kinds) + [kind for kind in FAVORED_KINDS if kind in kinds]
-        if self._step_cases:
-            self._kinds += ["step"] * STEP_FAULT_WEIGHT
+        for kind in sorted(kinds.intersection(FAULT_VARIATIONS)):
+            self._kinds += [kind] * (FAULT_VARIATIONS[kind].weight - 1)
+
+    def _list_targets(self) -> list[str]:
+        """Return the possible fault targets: nodes and roles, or services and their nodes."""
+        system = self._system
+        if services := system.services:
+            one_of_service = [f"{name}.one" for name, nodes in services.items() if len(nodes) > 1]
+            return [*services, *one_of_service, *all_node_ids(system)]
+        return [*system.nodes, *sorted(system.roles)]
 
     def sample_any(self) -> ComponentSpec:
         """Sample a random fault: a new one of a standard kind, or one copied from a base plan.
 
         A copied fault usually gets a new schedule.
         """
+        return self._sample_fault(self._rng.choice(self._kinds))
+
+    def _sample_fault(self, kind: str) -> ComponentSpec:
         rng = self._rng
-        kind = self._rng.choice(self._kinds)
-        if kind == "step" and self._step_cases:
-            return self._sample_step_fault()
         if kind == "kill" and rng.random() < 0.2:
             return self.sample_triggered_kill()
         base_faults = [fault for fault in self._base_faults if fault.name == kind]
@@ -173,12 +133,12 @@ class FaultSampler:
         fault = rng.choice(base_faults)
         if fault_kind(kind) not in RESCHEDULABLE_KINDS or rng.random() < 0.3:
             return fault
+        if kind in FAULT_VARIATIONS:
+            return FAULT_VARIATIONS[kind].vary(fault, self, rng)
         options = {
             name: value for name, value in fault.options.items() if name not in SCHEDULE_KEYS
         }
-        if kind == "http":
-            return self._vary_http_fault(options)
-        schedule = self._sample_schedule()
+        schedule = self.sample_schedule()
         if "groups" in options:
             schedule.pop("targets", None)
         return ComponentSpec(kind, options | schedule)
@@ -186,31 +146,9 @@ class FaultSampler:
     def _sample_declared_fault(self, name: str) -> ComponentSpec:
         failover = estimate_failover_ms(self._resolved)
         fault = sample_declared_fault(name, self._system, failover, self._rng)
-        schedule = self._sample_schedule()
+        schedule = self.sample_schedule()
         schedule.pop("targets", None)  # The node of a trigger may be outside the fault's limit.
         return replace(fault, options={**fault.options, **schedule})
-
-    def _sample_step_fault(self) -> ComponentSpec:
-        """Sample a fault at an early occurrence of a step, favoring the promising steps."""
-        cases = self._step_cases
-        (placed,) = cases[int(len(cases) * self._rng.random() ** 2)].faults
-        duration = format_ms(self._sample_duration_ms(*self._duration_range_ms))
-        varied = {"occurrence": self._rng.randint(1, 6), "duration": duration}
-        return ComponentSpec("step", {**placed.to_spec().options, **varied})
-
-    def _vary_http_fault(self, options: Mapping[str, Any]) -> ComponentSpec:
-        """Sample an effect, a probability and a schedule for the requests that `options` select."""
-        rng = self._rng
-        scope = {name: value for name, value in options.items() if name in HTTP_SCOPE_KEYS}
-        effect = rng.choice(REPEATABLE_EFFECTS)
-        varied: dict[str, Any] = {"effect": effect.value, "probability": rng.choice((0.1, 0.5, 1))}
-        if effect is StepEffect.ERROR:
-            varied["status"] = rng.choice((429, 500, 503))
-        elif effect in (StepEffect.DELAY_REPLY, StepEffect.HOLD):
-            varied["delay"] = format_ms(self._sample_duration_ms(50, 10_000))
-        schedule = self._sample_schedule()
-        schedule.pop("targets", None)  # The node of a trigger may not serve HTTP.
-        return ComponentSpec("http", scope | varied | schedule)
 
     def sample_isolation(self) -> ComponentSpec:
         """Sample a fault that repeatedly isolates one node for long enough to cause a failover.
@@ -251,8 +189,6 @@ class FaultSampler:
         """
         rng = self._rng
         low, high = self._duration_range_ms
-        if self._step_cases:
-            return self._sample_step_fault()
         if "kill" not in self._kinds:
             return self.sample_any()
         triggers = rare_triggers(self._system)
@@ -267,7 +203,7 @@ class FaultSampler:
             "kill",
             {
                 "targets": self._single_target,
-                **self._sample_trigger(self._sample_duration_ms(low, high)),
+                **self._sample_trigger(self.sample_duration_ms(low, high)),
             },
         )
 
@@ -294,8 +230,7 @@ class FaultSampler:
             options["targets"] = {ONE_OF: rng.sample([*sorted(system.roles), *counts], 2)}
 
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
-            link = list(rng.choice(self._links)) if self._links else rng.sample(services, 2)
-            return ComponentSpec(name, {"links": [link]} | self._sample_schedule())
+            return ComponentSpec(name, {"links": [self._sample_link()]} | self.sample_schedule())
         if name == "partition":
             if targets == "all" or rng.random() < (0.2 if is_focused else 0.6):
                 # Each injection picks one.
@@ -313,13 +248,17 @@ class FaultSampler:
                 if self._is_live
                 else self._sample_packet_options()
             )
-        return ComponentSpec(name, options | self._sample_schedule())
+        return ComponentSpec(name, options | self.sample_schedule())
+
+    def _sample_link(self) -> list[str]:
+        """Sample two services, to cut the network between them."""
+        return self._rng.sample(sorted(self._system.services), 2)
 
     def _sample_live_packet_options(self) -> dict[str, Any]:
         """Sample delay or loss. Live runs cannot duplicate packets without netem."""
         if self._rng.random() < 0.5:
             return self._sample_loss()
-        return self._sample_delay(self._sample_duration_ms(1, 1000))
+        return self._sample_delay(self.sample_duration_ms(1, 1000))
 
     def _sample_delay(self, delay_ms: float) -> dict[str, Any]:
         return {"delay": format_ms(delay_ms), "jitter": format_ms(delay_ms * self._rng.random())}
@@ -330,8 +269,8 @@ class FaultSampler:
     def _sample_packet_options(self) -> dict[str, Any]:
         """Sample the options of a packet fault: delay, loss, late duplicates, or all three."""
         rng = self._rng
-        delay_ms = self._sample_duration_ms(1, 1000)
-        duplicate_delay_ms = self._sample_duration_ms(1, 3000)
+        delay_ms = self.sample_duration_ms(1, 1000)
+        duplicate_delay_ms = self.sample_duration_ms(1, 3000)
         delay = self._sample_delay(delay_ms)
         loss = self._sample_loss()
         duplicates: dict[str, Any] = {
@@ -342,11 +281,11 @@ class FaultSampler:
         options = rng.choice((delay, delay, loss, duplicates, delay | loss | duplicates))
         return {**options, "clients": rng.random() < 0.2}
 
-    def _sample_schedule(self) -> dict[str, Any]:
+    def sample_schedule(self) -> dict[str, Any]:
         """Sample a fault's schedule: random intervals, fixed times, or a trigger."""
         rng = self._rng
-        duration_ms = self._sample_duration_ms(*self._duration_range_ms)
-        mode = rng.choice(("interval", "at") if self._step_cases else ("interval", "at", "trigger"))
+        duration_ms = self.sample_duration_ms(*self._duration_range_ms)
+        mode = rng.choice(self._schedule_modes)
         if mode == "at" and self._last_fixed_schedule and rng.random() < 0.6:
             # Strike soon after the previous periodic fault starts or ends, with the same period.
             start, end, every = self._last_fixed_schedule
@@ -362,7 +301,7 @@ class FaultSampler:
             gap_ms = rng.choice(
                 (
                     duration_ms * log_uniform(rng, 0.3, 3),
-                    self._sample_duration_ms(*self._duration_range_ms),
+                    self.sample_duration_ms(*self._duration_range_ms),
                 )
             )
             at = rng.uniform(300, 2000)
@@ -400,12 +339,15 @@ class FaultSampler:
         }
         return {**trigger, "duration": format_ms(duration_ms), **targets, **interval}
 
-    def _sample_duration_ms(self, low: float, high: float) -> float:
+    def sample_duration_ms(self, low: float, high: float) -> float:
         """Sample a duration in milliseconds from `low` to roughly `high`.
 
         Half of the samples are close to one of the system's own timeouts or intervals.
         """
         return boundary_values.sample_near_boundary(self._system_durations_ms, low, high, self._rng)
+
+
+SamplerFactory = Callable[[ResolvedPlan, Sequence[Plan], Random], FaultSampler]
 
 
 def _sample_grudge(system: System, rng: Random) -> str | dict[str, list[str]]:

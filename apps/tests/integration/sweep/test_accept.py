@@ -8,10 +8,10 @@ from xml.etree import ElementTree
 
 import pytest
 
+from weaklink.apps.sweep.acceptance import load_accepted_findings
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.report.github import select_active_groups
-from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.store.triage import load_triage
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
@@ -66,4 +66,4 @@ def test_finding_fails_until_accepted_and_its_entry_is_removed_once_fixed(
     capsys.readouterr()
     assert main(SWEEP) == EXIT_OK and "no longer occurs" in capsys.readouterr().out
     assert main(["accept", "shop.yaml"]) == EXIT_OK
-    assert load_accepted(accepted).ignore and not load_accepted(accepted).entries
+    assert load_accepted_findings(accepted).ignore and not load_accepted_findings(accepted).entries

@@ -23,8 +23,10 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
+from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
@@ -350,9 +352,12 @@ def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
     document["system"]["services"]["idle"] = {"command": [*SHOP, "provider", "{client}"]}
     path.write_text(yaml.safe_dump(document))
     plan = build.load_plan(path)
-    steps = {plan.name: get_steps(run_plan(sweep_cases.make_recording_plan(plan)))}
+    samplers, gaps = get_fuzz_support(plan.kind).prepare_samplers([plan], ExecutorConfig(jobs=1))
+    assert not gaps
 
-    faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, steps).nemesis]
+    faults = [
+        fault for seed in range(30) for fault in generate_plan([plan], seed, samplers).nemesis
+    ]
     assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
     assert not [
         fault for fault in faults if "idle" in str(fault.options) or "trigger" in fault.options

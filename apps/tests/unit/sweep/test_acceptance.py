@@ -16,12 +16,12 @@ from apps.tests.support.sweep_findings import (
     missing,
 )
 from weaklink.apps.sweep.accept import FindingSelection, update_accepted_file
+from weaklink.apps.sweep.acceptance import AcceptedFindings, SweepScope, load_accepted_findings
 from weaklink.apps.sweep.effects.records import ChangeKind, DeviationKind, TableKey
 from weaklink.apps.sweep.result import CaseResult, SweepState
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.runner.plans.plan_loader import list_plans_in
-from weaklink.harness.search.acceptance import AcceptedFindings, SweepScope
-from weaklink.harness.search.accepted_file import load_accepted, save_accepted
+from weaklink.harness.search.accepted_file import save_accepted
 from weaklink.harness.store.run_directory import write_json
 
 AUDIT = missing("audit")
@@ -113,10 +113,10 @@ def test_file_survives_a_round_trip_and_is_not_a_plan(tmp_path: Path) -> None:
     )
     for contents in (accepted, AcceptedFindings()):
         save_accepted(path, contents)
-        assert load_accepted(path) == contents
+        assert load_accepted_findings(path) == contents
     for text in ("# nothing\n", "differences:\n"):
         path.write_text(text)
-        assert load_accepted(path) == AcceptedFindings()
+        assert load_accepted_findings(path) == AcceptedFindings()
     assert not list_plans_in(tmp_path)
 
 
@@ -128,7 +128,7 @@ def test_each_error_has_its_line(tmp_path: Path) -> None:
         - {request: a, outcome: lost, reason: " "}
     """)
     with pytest.raises(PlanError) as caught:
-        load_accepted(path)
+        load_accepted_findings(path)
     assert [issue.location.line for issue in caught.value.issues] == [2, 3, 4]
 
 
@@ -157,7 +157,7 @@ def test_update_reads_the_shards_of_the_last_sweep_and_keeps_reasons(tmp_path: P
     update = update_accepted_file(str(plan), tmp_path, "new", FindingSelection([REQUEST.label]))
     tables = {
         entry.reason: [deviation.table for deviation in entry.deviations]
-        for entry in load_accepted(path).differences
+        for entry in load_accepted_findings(path).differences
     }
     assert tables == {"old": ["audit"], "new": ["feed", "mail"]}
     assert update.remaining == ["POST /orders/*/pay: lost"]

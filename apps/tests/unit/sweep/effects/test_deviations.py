@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from weaklink.apps.sweep.acceptance import AcceptedDeviation
 from weaklink.apps.sweep.effects.profiles import learn_profile
 from weaklink.apps.sweep.effects.records import (
     MAX_RECORDED_ROWS,
@@ -19,7 +20,6 @@ from weaklink.apps.sweep.effects.records import (
 )
 from weaklink.apps.sweep.effects.reference import find_deviations, learn_reference
 from weaklink.apps.sweep.session_spec import CaseRecord, ClientReply, RequestId, RequestObservation
-from weaklink.harness.search.acceptance import AcceptedDeviation
 
 
 def update(*numbers: tuple[int, int]) -> TableChange:

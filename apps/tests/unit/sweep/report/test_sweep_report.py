@@ -13,6 +13,7 @@ from apps.tests.support.sweep_findings import (
     missing,
 )
 from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepKind
+from weaklink.apps.sweep.acceptance import AcceptedFindings
 from weaklink.apps.sweep.effects.records import (
     ChangeKind,
     Deviation,
@@ -40,7 +41,6 @@ from weaklink.apps.sweep.session_spec import (
     RequestObservation,
     RequestSummary,
 )
-from weaklink.harness.search.acceptance import AcceptedFindings
 
 
 def exchange(label: str, kind: StepKind = StepKind.WRITE, status: str = "") -> list[StepEvent]:

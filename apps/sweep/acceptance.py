@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from pathlib import Path
 from typing import Annotated, TypeAlias
 
 from msgspec import Meta, Struct
@@ -20,8 +21,8 @@ from weaklink.apps.sweep.scenario.traces import generalize_labels
 from weaklink.apps.sweep.session_spec import SweepFinding
 from weaklink.harness.base.options import OneOrMany, Options
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.search.accepted_file import AcceptedFile, Reason, load_accepted
 
-Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
 SweepDepth = Annotated[int, Meta(ge=1, le=2)]
 
 
@@ -119,16 +120,6 @@ class KnownFailure(Options):
 AcceptedEntry: TypeAlias = AcceptedDifference | KnownFailure
 
 
-class CampaignFailure(Options):
-    """A failure of a plan's runs that does not fail `chaos` or `fuzz`. Sweeps ignore it."""
-
-    signature: Annotated[str, Meta(min_length=1)]
-    reason: Reason
-
-    def __str__(self) -> str:
-        return self.signature
-
-
 class SweepScope(Struct, frozen=True):
     """What a sweep has tried.
 
@@ -155,18 +146,12 @@ class SweepScope(Struct, frozen=True):
         return self.has_all_requests or not entry.in_probe
 
 
-class AcceptedFindings(Options):
+class AcceptedFindings(AcceptedFile):
     """The contents of a file of accepted differences. `ignore` extends `observe.ignore`."""
 
     ignore: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
     differences: tuple[AcceptedDifference, ...] = ()
     failures: tuple[KnownFailure, ...] = ()
-    campaign_failures: tuple[CampaignFailure, ...] = ()
-
-    @property
-    def campaign_reasons(self) -> dict[str, str]:
-        """The reason for each signature that `chaos` and `fuzz` accept."""
-        return {entry.signature: entry.reason for entry in self.campaign_failures}
 
     @property
     def entries(self) -> list[AcceptedEntry]:
@@ -285,6 +270,14 @@ class AcceptedFindings(Options):
         used = {entry for finding in findings for entry in self._find_entries(finding)}
         unused = (entry for entry in self.entries if entry not in used)
         return AcceptedFindings().with_entries(list(filter(scope.includes, unused)))
+
+
+def load_accepted_findings(path: Path) -> AcceptedFindings:
+    """Read a file of accepted differences, like `load_accepted`."""
+    accepted = load_accepted(path)
+    if isinstance(accepted, AcceptedFindings):
+        return accepted
+    return AcceptedFindings(campaign_failures=accepted.campaign_failures)
 
 
 def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, ...]:

@@ -1,0 +1,40 @@
+"""How the fuzzer and the shrinker vary an `http` fault."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
+from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.search.fault_variation import FaultVariation, TimingSampler
+from weaklink.harness.search.random_plans.boundary_values import format_ms
+
+HTTP_SCOPE_KEYS = frozenset({"links", "targets", "clients", "method", "path"})
+
+
+class HttpVariation(FaultVariation):
+    """Changes what happens to the requests that a fault selects, but not the selection."""
+
+    weight = 3
+
+    def vary(self, fault: ComponentSpec, timing: TimingSampler, rng: Random) -> ComponentSpec:
+        """Sample an effect, a probability and a schedule."""
+        scope = {name: value for name, value in fault.options.items() if name in HTTP_SCOPE_KEYS}
+        effect = rng.choice(REPEATABLE_EFFECTS)
+        varied: dict[str, Any] = {"effect": effect.value, "probability": rng.choice((0.1, 0.5, 1))}
+        if effect is StepEffect.ERROR:
+            varied["status"] = rng.choice((429, 500, 503))
+        elif effect in (StepEffect.DELAY_REPLY, StepEffect.HOLD):
+            varied["delay"] = format_ms(timing.sample_duration_ms(50, 10_000))
+        schedule = timing.sample_schedule()
+        schedule.pop("targets", None)  # The node of a trigger may not serve HTTP.
+        return ComponentSpec("http", scope | varied | schedule)
+
+    def simplify(self, fault: ComponentSpec) -> ComponentSpec:
+        """Remove the `probability`, so that fewer requests suffice to fail."""
+        options = {name: value for name, value in fault.options.items() if name != "probability"}
+        return ComponentSpec(fault.name, options)
+
+
+HTTP_VARIATION = HttpVariation()
