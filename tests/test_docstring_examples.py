@@ -1,4 +1,4 @@
-"""The examples in the docstrings of the package give the results that they show."""
+"""The examples in the docstrings give the results that they show."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from importlib import import_module
 
 import pytest
 
-from tests.support.paths import ROOT, list_source_files
+from tests.support.paths import ROOT, TEST_DIRECTORIES, list_source_files
 
 
 def list_modules_with_examples() -> list[str]:
@@ -17,6 +17,12 @@ def list_modules_with_examples() -> list[str]:
         if b">>> " in path.read_bytes() and "weaklink_guest" not in path.parts:
             name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
             modules.append(f"weaklink.{name.removesuffix('.__init__')}")
+    for directory in TEST_DIRECTORIES:
+        modules += [
+            ".".join(path.relative_to(ROOT).with_suffix("").parts)
+            for path in sorted((ROOT / directory).glob("support/**/*.py"))
+            if b">>> " in path.read_bytes()
+        ]
     return modules
 
 

@@ -6,11 +6,16 @@
   `--part` selects one of this suite's parts, which real_parts.py defines.
 
 A new end-to-end test is slow by default, so that `make test` grows only by a decision.
+
+Every worker collects the tests, which takes long. `--suite quick` and `--suite slow` therefore do
+not import a file of the other suite unless its text contains their own name.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 
@@ -42,8 +47,17 @@ def list_seed_params(count: int, *, quick: int, slow: int, nightly: int) -> list
     ]
 
 
+def _find_default_suite(node_id: str) -> str:
+    return "slow" if node_id.startswith(END_TO_END_DIRECTORIES) else "quick"
+
+
+def _is_collected_for(suite: str | None, file: Path, config: pytest.Config) -> bool:
+    default = _find_default_suite(os.path.relpath(file, config.rootpath))
+    return suite in (None, "real", default) or suite in file.read_text(encoding="utf-8")
+
+
 def find_suite(item: pytest.Item) -> str:
-    default = "slow" if item.nodeid.startswith(END_TO_END_DIRECTORIES) else "quick"
+    default = _find_default_suite(item.nodeid)
     return next((suite for suite in SUITES if item.get_closest_marker(suite)), default)
 
 
@@ -65,7 +79,18 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int,
     return 2 * cores if config.getoption("--suite") == "slow" else cores
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    is_test_file = collection_path.match("test_*.py")
+    if is_test_file and not _is_collected_for(config.option.suite, collection_path, config):
+        return True
+    return None
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    # A marker may come from another module. No suite would then run the test.
+    for file, suite in {(item.path, find_suite(item)) for item in items}:
+        if not _is_collected_for(suite, file, config):
+            raise pytest.UsageError(f"{file} has {suite} tests, so it must contain that word")
     if config.option.suite:
         config.hook.pytest_deselected(items=[item for item in items if not _is_selected(item)])
         items[:] = filter(_is_selected, items)

@@ -14,8 +14,6 @@ import pytest
 from tests.support.live.leaked_processes import find_processes
 from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
 
-collect_ignore = ["programs", "services.py"]  # These run as processes and are not imported.
-
 
 @pytest.fixture
 def ports() -> list[int]:

@@ -177,5 +177,5 @@ def install():
         resource.setrlimit(resource.RLIMIT_NOFILE, (DEFAULT_OPEN_FILES, MAX_OPEN_FILES))
 
 
-if __name__ == "sitecustomize" and sys.platform == "linux":  # Not when pytest collects doctests.
+if sys.platform == "linux":
     install()

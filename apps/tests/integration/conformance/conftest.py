@@ -1,3 +1,0 @@
-"""Exclude helper programs from test collection."""
-
-collect_ignore = ["echo_node.py"]  # A script that starts running on import.
