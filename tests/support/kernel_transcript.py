@@ -1,4 +1,4 @@
-"""Run every kernel on random histories, and record results that must not depend on compilation."""
+"""Run the core's kernels on random histories, and record results that compiling must not change."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from tests.support.generators.registers import STALE_READ, Shape, generate_regis
 from tests.support.history_files import GENERATORS, describe_loaded, load_text
 from tests.support.oracles import isolation_levels
 from tests.support.oracles.linearizability import SmallHistoryGenerator
-from weaklink.apps.intercept.protocols.postgres_kernels import skip_rows
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.monitors import register
@@ -38,8 +37,6 @@ def record_transcript(seeds: list[int]) -> list[str]:
 
 
 def _run_kernels(seed: int) -> Iterator[Any]:
-    rows = bytearray(b"D\0\0\0\5x" * 3 + b"D" + Random(seed).randbytes(4))
-    yield [skip_rows(rows[:end], 0) for end in range(len(rows) + 1)]
     rng = Random(seed)
     for values in (None, rng.choice((3, 30))):
         # With 60 clients, bit 63 is in use. With 90, a mask has two words.

@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 from types import CodeType
 from typing import Any
 
-from tests.support.paths import DATA
+from tests.support.paths import DATA, ROOT
 
 _PROSE = re.compile(r"[A-Za-z]{2} [A-Za-z]| [a-z]{2,} ")
 _WORD = re.compile(r"\{[^{}]*\}|%\w|(?P<word>[A-Za-z]+)")  # Format placeholders are kept.
@@ -130,7 +130,9 @@ def _simulated_plans() -> dict[str, Any]:
 
 
 def _live_plans() -> dict[str, Any]:
-    return {name: DATA / f"rewording/{name}.yaml" for name in ("orders", "crash", "nostart")}
+    paths = [DATA / "rewording/crash.yaml", DATA / "rewording/nostart.yaml"]
+    paths += ROOT.glob("*/tests/data/rewording/*.yaml")  # Those of optional packages.
+    return {path.stem: path for path in paths}
 
 
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -5,12 +5,11 @@ system:
     api:
       command: [python3, missing.py, '{client}', crash]
       healthcheck: {get: /orders}
-workload:
-  name: operations
-  operations:
-    order:
-      post: /orders
-      json: {id: '{unique}'}
+      client:
+        http:
+          add: {post: /orders, json: {id: '{value}'}}
+          elements: {get: /orders}
+workload: set
 driver: live
 time_limit: 1s
 concurrency: 1

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
+from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.cli.app import app
 
 pytestmark = [pytest.mark.quick, pytest.mark.live, pytest.mark.xdist_group("commands")]
@@ -27,17 +28,6 @@ PLANS = {
         time_limit: 3s
         rate: 50
     """,
-    "site": """
-        system:
-          services:
-            web: {command: [python3, -m, http.server, "{client}"]}
-        workload: {operations: {browse: {get: /}}}
-        checkers: [availability]
-        driver: sim
-        concurrency: 1
-        rate: 4
-        time_limit: 2s
-    """,
 }
 
 
@@ -49,14 +39,13 @@ class Case(NamedTuple):
 
 
 CASES = {
-    "accept": Case("site --reason harmless", "", EXIT_USAGE),  # It has not been swept.
+    "accept": Case("good --reason harmless", "", EXIT_USAGE),  # It has not been searched.
     "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
     "check": Case("latest", "Stale read", EXIT_FAILED),
     "demo": Case("", "redis-failover"),
     "doctor": Case("", "compiled kernels"),
     "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
     "github": Case("", "Stale read"),
-    "init": Case("./server --port {client}", "weaklink run"),
     "list": Case("", "stale"),
     "maelstrom": Case("test -w echo --bin maelstrom/echo.py --time-limit 2 --rate 200", "PASS"),
     "merge": Case("results --results-dir merged", "Stale read", EXIT_FAILED),
@@ -66,7 +55,6 @@ CASES = {
     "schema": Case("", '"$schema"'),
     "shell": Case("zookeeper", "done", stdin="write a 1\n"),
     "shrink": Case("latest --max-time 1ms", "shrunk.yaml", EXIT_FAILED),
-    "sweep": Case("site", "coverage.html"),
     "validate": Case("good", "ok"),
 }
 
@@ -102,12 +90,6 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-@pytest.mark.parametrize(
-    "command",
-    [
-        pytest.param(command, marks=[pytest.mark.linux] if command == "sweep" else [])
-        for command in sorted(app.commands)
-    ],
-)
+@pytest.mark.parametrize("command", sorted(app.commands.keys() - ExtensionPoint("COMMANDS").keys()))
 def test_command_works(command: str, project: Path, tmp_path: Path) -> None:
     run_case(command, CASES[command], shutil.copytree(project, tmp_path / "copy", symlinks=True))

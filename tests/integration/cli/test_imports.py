@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 import weaklink
-from weaklink.apps.simulation.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 from weaklink.harness.base.kernels import EXTENSION_MODULES, extension_path
 
 pytestmark = pytest.mark.quick
@@ -26,13 +25,10 @@ PLAN_MACHINERY = {
 }
 PROCESS_MACHINERY = {"asyncio", "httpx", "weaklink.harness.drivers.live.driver"}
 OTHER_WORKLOADS = {"weaklink.workloads.kafka", "weaklink.checker.transactions"}
-# The modules that exist to test applications, as patterns of their names below `weaklink`.
+# The modules for external programs and applications, as patterns of their names below `weaklink`.
 APPLICATION_MODULES = (
-    "checker.effects*",
-    "checker.run.evidence",
+    "apps.*",
     "checker.run.operation_*",
-    "checker.run.properties",
-    "harness.analysis.harm",
     "harness.base.request_trace",
     "harness.base.tls_contexts",
     "harness.client.*sql*",
@@ -45,46 +41,18 @@ APPLICATION_MODULES = (
     "harness.client.response*",
     "harness.client.service*",
     "harness.contracts.application",
-    "harness.contracts.checkpoints",
-    "harness.contracts.containers",
-    "harness.contracts.effects",
-    "harness.contracts.request_faults",
-    "harness.contracts.scenarios",
-    "harness.contracts.steps",
-    "harness.contracts.stub_calls",
-    "harness.contracts.traffic",
-    "harness.drivers.live.certificates",
-    "harness.drivers.live.checkpoint*",
-    "harness.drivers.live.containers*",
     "harness.drivers.live.external_*",
     "harness.drivers.live.network.*relay*",
-    "harness.drivers.live.stub_*",
-    "apps.simulation.driver",
-    "apps.simulation.options",
-    "harness.injection.interceptor",
-    "harness.injection.step_tracker",
-    "harness.plan.command_workload",
-    "harness.properties*",
-    "harness.protocols*",
-    "harness.report.case_view",
-    "harness.report.id_matching",
-    "harness.report.item_sequence",
-    "harness.report.request_diagram",
-    "harness.runner.applications*",
-    "harness.scaffold*",
-    "harness.scenario*",
-    "harness.*sweep*",
     "nemesis.connection_reset",
-    "nemesis.http_requests",
-    "nemesis.steps",
-    "systems.compose*",
     "systems.databases*",
     "systems.services*",
-    "workloads.application*",
 )
-# These declare a part of what all plans and drivers share, so every run imports them.
+# These declare what apps/ adds to the commands and plans, so any run may import them.
 SHARED_DECLARATIONS = {
-    "harness.contracts.steps",  # The fields of three members of the union `Action`.
+    "apps.registrations",
+    "apps.plan_sections",
+    "apps.intercept",
+    "apps.intercept.steps",
 }
 HISTORY = """\
 {"process": 0, "type": "invoke", "f": "write", "value": 1}
@@ -154,7 +122,7 @@ def test_run_of_bundled_plan_imports_no_application_testing(
 ) -> None:
     code = f"from weaklink.harness.cli.main import main; assert main() == {exit_code}"
     modules = list_imports(code, tmp_path, "run", *arguments.split())
-    assert find_application_modules(modules) == SHARED_DECLARATIONS
+    assert find_application_modules(modules) <= SHARED_DECLARATIONS
 
 
 def test_no_plan_of_a_bundled_system_is_built_with_application_testing(tmp_path: Path) -> None:
@@ -166,7 +134,7 @@ for system in ("raft", "zookeeper", "craq"):
     for path in list_plans_recursively(BUNDLED_PLANS_DIR / system):
         assemble_test(load_built_plan(path))
 """
-    assert find_application_modules(list_imports(code, tmp_path)) == SHARED_DECLARATIONS
+    assert find_application_modules(list_imports(code, tmp_path)) <= SHARED_DECLARATIONS
 
 
 @pytest.mark.parametrize(
@@ -179,12 +147,8 @@ for system in ("raft", "zookeeper", "craq"):
             "weaklink.harness.drivers.live.node_main",
             {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis"},
         ),
-        (
-            ", ".join([CONTROLLER_MODULE, *PRELOADED_PACKAGES, "weaklink.workloads.register"]),
-            {"click", "weaklink.harness.report", *OTHER_WORKLOADS},
-        ),
     ],
-    ids=["entry point", "pytest plugin", "live node", "simulated controller"],
+    ids=["entry point", "pytest plugin", "live node"],
 )
 def test_process_imports_only_what_it_needs(
     modules: str, unwanted: set[str], tmp_path: Path

@@ -150,10 +150,6 @@ def test_misuse_is_reported(cluster: Cluster) -> None:
         cluster.url(client="n1")
     with pytest.raises(FaultError):
         cluster.expire_session("n1")
-    with pytest.raises(FaultError):
-        cluster.http_fault("n1")
-    with pytest.raises(UserError):
-        cluster.stub("n1")
     with pytest.raises(PlanError):
         weaklink.start({"system": "zookeeper", "driver": "sim"})
 

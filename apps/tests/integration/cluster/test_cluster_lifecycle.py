@@ -22,10 +22,10 @@ from tests.integration.cluster.test_cluster_lifecycle import (
     check_failed_start,
     check_nothing_outlives_pytest,
 )
-from tests.support.cluster_plans import two_tier_plan
+from tests.support.cluster_plans import bundled_zookeeper_plan, two_tier_plan
 from tests.support.live.leaked_processes import find_processes
 from tests.support.paths import ROOT
-from weaklink import FaultError
+from weaklink import FaultError, UserError
 
 pytestmark = pytest.mark.live
 
@@ -82,3 +82,11 @@ def test_failed_start_shows_the_log() -> None:
 @pytest.mark.needs("system: postgres", "simulated C code and databases")
 def test_database_url_has_working_credentials() -> None:
     check_database_url("sim")
+
+
+def test_bundled_system_has_no_http_faults_or_stubs() -> None:
+    with weaklink.start(bundled_zookeeper_plan()) as cluster:
+        with pytest.raises(FaultError):
+            cluster.http_fault("n1")
+        with pytest.raises(UserError):
+            cluster.stub("n1")

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from importlib import import_module
 from itertools import product
 from pathlib import Path
@@ -28,27 +29,31 @@ from weaklink.harness.cli.main import main
 UNCOMPILED_TRANSCRIPT_SCRIPT = """
 import sys
 sys.modules["cython"] = None  # Makes the import fail, as if Cython were not installed.
-from tests.support.kernel_transcript import record_transcript
+from importlib import import_module
 from weaklink.harness.base.kernels import KERNEL_MODULES
-assert all(sys.modules[name].__file__.endswith(".py") for name in KERNEL_MODULES)
-print(*record_transcript(list(map(int, sys.argv[1:]))), sep="\\n")
+assert all(import_module(name).__file__.endswith(".py") for name in KERNEL_MODULES)
+print(*import_module(sys.argv[1]).record_transcript(list(map(int, sys.argv[2:]))), sep="\\n")
 """
 
 
-@NEEDS_COMPILED_KERNELS
-def test_compiled_and_uncompiled_kernels_agree(seeds: Seeds) -> None:
+def check_kernels_agree(record: Callable[[list[int]], list[str]], chosen: list[int]) -> None:
+    """Compare a module's `record_transcript` here and in a process without compiled kernels."""
     for name in kernels.KERNEL_MODULES:
         assert import_module(name).__file__ == str(kernels.extension_path(name))
-    chosen = list(seeds(12))
     uncompiled = subprocess.run(
-        [sys.executable, "-c", UNCOMPILED_TRANSCRIPT_SCRIPT, *map(str, chosen)],
+        [sys.executable, "-c", UNCOMPILED_TRANSCRIPT_SCRIPT, record.__module__, *map(str, chosen)],
         env=os.environ | {"WEAKLINK_NATIVE": "no"},
         cwd=ROOT,
         stdout=subprocess.PIPE,
         text=True,
         check=True,
     )
-    assert uncompiled.stdout == "".join(f"{line}\n" for line in record_transcript(chosen))
+    assert uncompiled.stdout == "".join(f"{line}\n" for line in record(chosen))
+
+
+@NEEDS_COMPILED_KERNELS
+def test_compiled_and_uncompiled_kernels_agree(seeds: Seeds) -> None:
+    check_kernels_agree(record_transcript, list(seeds(12)))
 
 
 @NEEDS_COMPILED_KERNELS

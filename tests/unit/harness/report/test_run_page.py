@@ -15,7 +15,6 @@ from tests.support.builders.anomalies import (
 )
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
-from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
@@ -184,14 +183,6 @@ def test_long_transaction_is_embedded_in_full(tmp_path: Path) -> None:
     builder.add_op(0, "txn", [["w", key, 7] for key in range(20)], 1 * MS, 2 * MS)
     (op,) = read_page_data(write_page(tmp_path, builder.build_history())).ops
     assert all(f"w {key} 7" in op.facts["in full"] for key in range(20))
-
-
-def test_intercepted_step_is_marked_on_the_lane_of_its_sender(tmp_path: Path) -> None:
-    event = StepEvent(Step("api", "db", "COMMIT"), next(iter(StepKind)), 1).to_op()
-    write_files(tmp_path, {"api1/node.log": ""})
-    history = History([Op(0, 5, WATCH, INFO, event.f, event.value)])
-    (mark,) = read_page_data(write_page(tmp_path, history)).marks
-    assert (mark.time, mark.lane, mark.text) == (5, "api1", "sends COMMIT to db")
 
 
 def test_logged_maelstrom_messages_become_arrows(tmp_path: Path) -> None:

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode
@@ -33,8 +32,15 @@ def test_each_driver_reads_its_own_options_and_defaults(tmp_path: Path) -> None:
         tmp_path, "latency: 3ms", "base_port: 9000", "clock_skew: 1s"
     ).driver_options
     assert select_options(SimOptions, options) == SimOptions(latency=3 * MS, clock_skew=SECOND)
-    assert select_options(ProcessSimOptions, options) == ProcessSimOptions(latency=3 * MS)
     assert select_options(LiveOptions, options) == LiveOptions(base_port=9000)
+
+
+def check_invalid_option(tmp_path: Path, driver: str, option: str, code: OptionCode) -> None:
+    with pytest.raises(PlanError) as raised:
+        load_with_options(tmp_path, "warmup: 1s", option, driver=driver)
+    (issue,) = raised.value.issues
+    assert issue.code == code
+    assert issue.location.line == FIRST_OPTION_LINE + 1
 
 
 @pytest.mark.parametrize("driver", ["sim", "live"])
@@ -44,18 +50,12 @@ def test_each_driver_reads_its_own_options_and_defaults(tmp_path: Path) -> None:
         ("latancy: 1ms", OptionCode.UNKNOWN_KEY),
         ("invariants: maybe", OptionCode.WRONG_TYPE),
         ("clock_drift: 1", OptionCode.OUT_OF_RANGE),
-        ("start_time: tomorrow", OptionCode.INVALID_VALUE),
         ("network: 10.0.0.0/30", OptionCode.INVALID_VALUE),
         ("base_port: 65535", OptionCode.OUT_OF_RANGE),
         ("disk_backend: lazyfs", OptionCode.INVALID_VALUE),
-        ("schedule_depth: 2", OptionCode.UNSUPPORTED),
     ],
 )
 def test_invalid_option_is_reported_at_its_line_under_any_driver(
     tmp_path: Path, driver: str, option: str, code: OptionCode
 ) -> None:
-    with pytest.raises(PlanError) as raised:
-        load_with_options(tmp_path, "warmup: 1s", option, driver=driver)
-    (issue,) = raised.value.issues
-    assert issue.code == code
-    assert issue.location.line == FIRST_OPTION_LINE + 1
+    check_invalid_option(tmp_path, driver, option, code)

@@ -1,3 +1,4 @@
+# For tests/support/rewording.py, which runs this plan in tests/data/rewording.
 name: orders
 system:
   name: services
