@@ -21,7 +21,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.membership import ActionGenerator
-from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+from weaklink.nemesis.options import FaultConflicts, FaultDefinition, TargetedOptions
 
 
 class BackupRestoreNemesis:
@@ -108,4 +108,8 @@ class RestoreOptions(TargetedOptions):
 
 def restore_fault(options: RestoreOptions) -> FaultDefinition:
     """Define the `restore` fault, which takes a backup and later restarts all nodes from it."""
-    return FaultDefinition(BackupRestoreNemesis(options.grace_period), "backup", "restore")
+    # All nodes must stay down until they have the backup.
+    conflicts = FaultConflicts(exclusive_ops=("restore",))
+    return FaultDefinition(
+        BackupRestoreNemesis(options.grace_period), "backup", "restore", conflicts=conflicts
+    )

@@ -32,7 +32,6 @@ class ResetNemesis(LinkNemesis):
     kind = "reset"
     required_actions: frozenset[type] = frozenset({ResetConnections, HealLinks})
     disturbs = frozenset({CONNECTIONS})
-    default_duration = SECOND
 
     def __init__(self, links: Sequence[DirectedLink], *, clients: bool) -> None:
         super().__init__()
@@ -81,4 +80,4 @@ class ResetOptions(LinkFaultOptions):
 def reset_fault(options: ResetOptions) -> FaultDefinition:
     """Define the `reset` fault."""
     nemesis = ResetNemesis(options.directed_links(), clients=options.clients is not False)
-    return FaultDefinition(nemesis, "start-reset", "stop-reset")
+    return FaultDefinition(nemesis, "start-reset", "stop-reset", default_duration=SECOND)

@@ -32,7 +32,12 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.injection.chain_guard import CHAIN_ROLES
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.base import NodeFaultNemesis, get_action_nodes
-from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator, KillAndWipeNemesis
+from weaklink.nemesis.membership import (
+    MAX_ATTEMPTS,
+    ActionGenerator,
+    KillAndWipeNemesis,
+    declare_membership_changes,
+)
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
@@ -304,8 +309,6 @@ class CorruptOptions(TargetedOptions):
 
 def corrupt_fault(options: CorruptOptions) -> FaultDefinition:
     """Define the `corrupt` fault, which kills nodes and corrupts a stored record."""
-    return FaultDefinition(
-        CorruptionNemesis(reconfigure=not options.silent_wipe, last_record=options.last),
-        "corrupt",
-        HEAL_DISK,
-    )
+    nemesis = CorruptionNemesis(reconfigure=not options.silent_wipe, last_record=options.last)
+    conflicts = declare_membership_changes(nemesis, HEAL_DISK)
+    return FaultDefinition(nemesis, "corrupt", HEAL_DISK, conflicts=conflicts)

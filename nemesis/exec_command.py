@@ -29,7 +29,6 @@ class ExecNemesis:
 
     required_actions: frozenset[type] = frozenset({StartCommand, AwaitCommand})
     required_operations: frozenset[str] = frozenset()
-    default_duration: Nanos = 0  # The fault lasts until the command exits.
 
     def __init__(self, command: tuple[str, ...], timeout: Nanos) -> None:
         self._command = command
@@ -91,6 +90,8 @@ class ExecOptions(FaultOptions):
 
 def exec_fault(options: ExecOptions) -> FaultDefinition:
     """Define the `exec` fault, which runs a user's command during the workload."""
+    nemesis = ExecNemesis(tuple(map(str, options.command)), options.timeout)
+    # The fault needs no duration, because it lasts until the command exits.
     return FaultDefinition(
-        ExecNemesis(tuple(map(str, options.command)), options.timeout), "exec", "await-exec"
+        nemesis, "exec", "await-exec", default_duration=0, cycle=nemesis.fault_cycle
     )

@@ -14,7 +14,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.op import NEMESIS, Op, invoke
 from weaklink.nemesis import fault_report, target
-from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+from weaklink.nemesis.options import FaultConflicts, FaultDefinition, TargetedOptions
 
 TRANSFER = "transfer"  # The fault, and the admin operation, which takes the new leader's name.
 
@@ -25,7 +25,6 @@ class LeadershipTransferNemesis:
     required_actions: frozenset[type] = frozenset({RunAdminOp})
     # A database without members may have a `transfer` too, which moves money between accounts.
     required_operations = frozenset({TRANSFER, ADD_NODE})
-    default_duration = 0
 
     def __init__(self) -> None:
         self._skip_reason = ""
@@ -66,4 +65,10 @@ class TransferOptions(TargetedOptions):
 
 def transfer_fault(options: TransferOptions) -> FaultDefinition:
     """Define the `transfer` fault, which makes another member the leader."""
-    return FaultDefinition(LeadershipTransferNemesis(), "start-transfer", "stop-transfer")
+    return FaultDefinition(
+        LeadershipTransferNemesis(),
+        "start-transfer",
+        "stop-transfer",
+        default_duration=0,
+        conflicts=FaultConflicts("leader", ("start-transfer", "stop-transfer")),
+    )

@@ -16,6 +16,7 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     ClusterView,
     KillNode,
+    Nemesis,
     RunAdminOp,
     StartNode,
     WipeNode,
@@ -23,7 +24,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
 from weaklink.nemesis import fault_report, target
-from weaklink.nemesis.options import FaultDefinition, FaultOptions, TargetedOptions
+from weaklink.nemesis.options import FaultConflicts, FaultDefinition, FaultOptions, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis, make_kill_nemesis
 
 MEMBERSHIP_OPS = frozenset({REMOVE_NODE, ADD_NODE})
@@ -357,6 +358,13 @@ def _make_move_action(f: str, move: Sequence[int]) -> RunAdminOp:
     return RunAdminOp(invoke(f, list(move), process=NEMESIS))
 
 
+def declare_membership_changes(nemesis: Nemesis, *op_names: str) -> FaultConflicts:
+    """Declare that these operations change the members, if `nemesis` uses admin operations."""
+    if not nemesis.required_operations:
+        return FaultConflicts()
+    return FaultConflicts("members", op_names)
+
+
 class KillOptions(TargetedOptions):
     """Kill nodes with SIGKILL, and restart them when the fault ends.
 
@@ -377,7 +385,9 @@ def kill_fault(options: KillOptions) -> FaultDefinition:
         if options.wipe or options.silent_wipe
         else make_kill_nemesis()
     )
-    return FaultDefinition(nemesis, "kill", "start")
+    # The kill happens on time. Only healing waits, because it replaces the wiped members.
+    conflicts = declare_membership_changes(nemesis, "start")
+    return FaultDefinition(nemesis, "kill", "start", conflicts=conflicts)
 
 
 class MembershipOptions(TargetedOptions):
@@ -392,7 +402,9 @@ class MembershipOptions(TargetedOptions):
 
 def membership_fault(options: MembershipOptions) -> FaultDefinition:
     """Define the `membership` fault, which removes cluster members and adds them back."""
-    return FaultDefinition(MembershipNemesis(min_members=options.min_members), "shrink", "grow")
+    nemesis = MembershipNemesis(min_members=options.min_members)
+    conflicts = declare_membership_changes(nemesis, "shrink", "grow")
+    return FaultDefinition(nemesis, "shrink", "grow", conflicts=conflicts)
 
 
 class MoveShardsOptions(FaultOptions):
@@ -409,6 +421,6 @@ class MoveShardsOptions(FaultOptions):
 
 def move_shards_fault(options: MoveShardsOptions) -> FaultDefinition:
     """Define the `move-shards` fault, which moves ranges of keys between shards."""
-    return FaultDefinition(
-        ShardMoveNemesis(shards=options.shards, min_slots=options.slots), "start-move", "stop-move"
-    )
+    nemesis = ShardMoveNemesis(shards=options.shards, min_slots=options.slots)
+    conflicts = FaultConflicts("shards", ("start-move", "stop-move"))
+    return FaultDefinition(nemesis, "start-move", "stop-move", conflicts=conflicts)

@@ -1,14 +1,16 @@
-"""Options that faults share: when a fault is injected, and which nodes it targets."""
+"""What a fault declares, and the options that faults share: their schedule and targets."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
+from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.nemesis import target
 
@@ -16,12 +18,44 @@ _Alternative = str | list[str] | dict[Literal["together"], list[str]]
 NodeTargets = str | list[_Alternative] | dict[Literal["one_of", "together"], list[_Alternative]]
 
 
+class FaultConflicts(Struct, frozen=True):
+    """The operations of a fault, by name, that must not overlap with those of other faults.
+
+    Two actions on the same node never overlap, so that needs no declaration.
+
+    Attributes:
+        resource: What the fault asks the cluster to change, such as its members.
+        resource_ops: The operations that change it. One operation at a time may change a resource.
+        exclusive_ops: The operations during which no other fault may act on any node.
+    """
+
+    resource: str | None = None
+    resource_ops: tuple[str, ...] = ()
+    exclusive_ops: tuple[str, ...] = ()
+
+
 class FaultDefinition(Struct, frozen=True):
-    """A nemesis, with the names (`f`) of the operations that start and stop its fault."""
+    """A nemesis, and everything that is needed to schedule its fault.
+
+    Attributes:
+        nemesis: Translates the fault's operations into actions.
+        start_f: The name of the operation that starts the fault.
+        stop_f: The name of the operation that heals it.
+        default_duration: How long an injection lasts if the plan does not say, in nanoseconds. It
+            also limits a random duration. With None, a fault at a fixed time lasts until the end.
+        cycle: Returns the steps of one injection, given its start op, duration and stop op. With
+            None, they are the start op, a sleep and the stop op.
+        conflicts: Which operations must not overlap with those of other faults.
+        trigger_suspends_node: Whether the node that triggers the fault waits for its injection.
+    """
 
     nemesis: Nemesis
     start_f: str
     stop_f: str
+    default_duration: Nanos | None = None
+    cycle: Callable[[Op, Nanos, Op], Iterable[Any]] | None = None
+    conflicts: FaultConflicts = FaultConflicts()
+    trigger_suspends_node: bool = False
 
 
 class FaultOptions(ScheduleOptions):

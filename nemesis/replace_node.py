@@ -22,7 +22,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
 from weaklink.harness.injection.actions import choose_admin_node
 from weaklink.nemesis import fault_report
-from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator
+from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator, declare_membership_changes
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.rolling_restart import (
     DEFAULT_DOWNTIME,
@@ -112,7 +112,12 @@ class ReplaceOptions(RollingOptions):
 
 def replace_fault(options: ReplaceOptions) -> FaultDefinition:
     """Define the `replace` fault, which swaps nodes for new members one at a time."""
-    nemesis = RollingNemesis(
-        ReplaceNemesis(options.grace_period), "replace", options.node_interval, DEFAULT_DOWNTIME
+    nemesis = RollingNemesis(ReplaceNemesis(options.grace_period), "replace", options.node_interval)
+    return FaultDefinition(
+        nemesis,
+        "replace",
+        "replaced",
+        default_duration=DEFAULT_DOWNTIME,
+        cycle=nemesis.fault_cycle,
+        conflicts=declare_membership_changes(nemesis, "replaced"),
     )
-    return FaultDefinition(nemesis, "replace", "replaced")

@@ -99,12 +99,10 @@ class RollingNemesis:
         inner: Nemesis,
         start_f: str,
         node_interval: Nanos,
-        default_duration: Nanos,
         rollback: UpgradeNemesis | None = None,
     ) -> None:
         self.required_actions = inner.required_actions
         self.required_operations = inner.required_operations
-        self.default_duration = default_duration
         self._inner = inner
         self._start_f = start_f
         self._node_interval = node_interval
@@ -340,12 +338,15 @@ class RestartOptions(RollingOptions):
 def restart_fault(options: RestartOptions) -> FaultDefinition:
     """Define the `restart` fault, which gracefully restarts nodes one at a time."""
     nemesis = RollingNemesis(
-        make_restart_nemesis(options.grace_period),
-        "restart",
-        options.node_interval,
-        DEFAULT_DOWNTIME,
+        make_restart_nemesis(options.grace_period), "restart", options.node_interval
     )
-    return FaultDefinition(nemesis, "restart", "restarted")
+    return FaultDefinition(
+        nemesis,
+        "restart",
+        "restarted",
+        default_duration=DEFAULT_DOWNTIME,
+        cycle=nemesis.fault_cycle,
+    )
 
 
 class UpgradeOptions(RollingOptions):
@@ -365,5 +366,7 @@ def upgrade_fault(options: UpgradeOptions) -> FaultDefinition:
     is_random = options.start_time is None and options.trigger is UNSET
     has_end = options.duration or options.until or is_random
     inner = UpgradeNemesis(options.to, options.grace_period, is_permanent=not has_end)
-    nemesis = RollingNemesis(inner, "upgrade", options.node_interval, FOREVER, inner)
-    return FaultDefinition(nemesis, "upgrade", "roll-back")
+    nemesis = RollingNemesis(inner, "upgrade", options.node_interval, inner)
+    return FaultDefinition(
+        nemesis, "upgrade", "roll-back", default_duration=FOREVER, cycle=nemesis.fault_cycle
+    )

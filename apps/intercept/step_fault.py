@@ -204,4 +204,6 @@ class StepOptions(FaultOptions, kw_only=True):
 
 def step_fault(options: StepOptions) -> FaultDefinition:
     """Define the `step` fault, which hits one occurrence of one request."""
-    return FaultDefinition(StepNemesis(options.to_fault()), "start-step", "stop-step")
+    return FaultDefinition(
+        StepNemesis(options.to_fault()), "start-step", "stop-step", trigger_suspends_node=True
+    )

@@ -23,7 +23,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.history.node_state import NodeId
-from weaklink.nemesis.package import find_isolated_nodes
+from weaklink.nemesis.composite import find_isolated_nodes
 
 FIRST_ELECTION_TIMEOUT_S = 60.0  # A test may choose a long election timeout.
 EXPIRY_TIMEOUT_S = 20.0

@@ -89,7 +89,7 @@ def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
         struct = options_type(factory)
         assert struct is not None and issubclass(struct, FaultOptions)
         options = convert_options(struct, expand_services(fault.options, resolved.services))
-        default_duration = getattr(factory(options).nemesis, "default_duration", None)
+        default_duration = factory(options).default_duration
         for line in describer.describe(options, default_duration):
             yield f"  {line}"
     yield "Roles and random nodes are chosen at the start of each injection."

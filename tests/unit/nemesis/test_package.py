@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from tests.support.fakes.generator_runner import run_generator
 from tests.support.fakes.nemesis_cluster import (
@@ -20,9 +21,10 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver import InjectCommand, WakeCommand
 from weaklink.harness.contracts.nemesis import HealLinks, KillNode, Role, StartNode, find_fault_kind
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.op import Op, observation
+from weaklink.harness.history.op import Op, invoke, observation
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.nemesis import REGISTRY
+from weaklink.nemesis.options import FaultConflicts
 from weaklink.nemesis.package import compose_packages
 
 TARGETS = ("one", "minority", "majority", "leader", "follower", "primaries", "all", ["n1", "n2"])
@@ -344,3 +346,26 @@ def test_quorum_safe_targets_leave_a_majority_up_and_connected() -> None:
                 len({node for nodes in targets_by_fault.values() for node in nodes})
             )
         assert max(outage_sizes) == (n - 1) // 2
+
+
+@pytest.mark.parametrize(
+    ("conflicts", "other_fault", "other_f", "is_related"),
+    [
+        (FaultConflicts(), "membership", "shrink", False),
+        (FaultConflicts("members", ("pause",)), "membership", "shrink", True),
+        (FaultConflicts("members", ("resume",)), "membership", "shrink", False),
+        (FaultConflicts("members", ("pause",)), "kill", "start", False),
+        (FaultConflicts("schema", ("pause",)), "membership", "shrink", False),
+        (FaultConflicts(exclusive_ops=("pause",)), "kill", "start", True),
+        (FaultConflicts(exclusive_ops=("pause",)), "partition", "start-partition", False),
+    ],
+)
+def test_any_fault_can_declare_its_conflicts(
+    conflicts: FaultConflicts, other_fault: str, other_f: str, is_related: bool
+) -> None:
+    pause = replace(make_fault_package("pause"), conflicts=conflicts)
+    nemesis = compose_packages([pause, make_fault_package(other_fault)]).nemesis
+    first = invoke("pause", {"package": "pause"})
+    second = invoke(other_f, {"package": other_fault})
+    assert nemesis.are_related(first, second) is is_related
+    assert nemesis.are_related(second, first) is is_related
