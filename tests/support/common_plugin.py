@@ -35,6 +35,7 @@ if Path(weaklink.__file__).resolve().parents[2] != ROOT:
         f"{ROOT}"
     )
 
+pytest.register_assert_rewrite("tests.support.conformance.driver_conformance")
 pytest_plugins = [
     "tests.support.browser",
     "tests.support.second_run_plugin",
