@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import sys
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from weaklink.apps.simulation.controller_protocol import DebuggedPlan
 from weaklink.harness.base.durations import Nanos, parse_duration_flag
 from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -17,7 +19,8 @@ from weaklink.harness.runner.reproduction.replay import ReplaySetup
 
 def add_breakpoint(replay: ReplaySetup, node: str, time_text: str) -> ReplaySetup:
     """Return a replay in which a node's program stops at a simulated time, such as "9.1s"."""
-    plan = replace(replay.plan, debug=_parse_breakpoint(replay.plan, node, time_text))
+    stop_at = _parse_breakpoint(replay.plan, node, time_text)
+    plan = DebuggedPlan(**asdict(replay.plan), stop_at=stop_at)
     return replace(replay, plan=plan)
 
 
@@ -31,7 +34,7 @@ def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos
     """
     if not plan.driver.deterministic:
         raise UserError("--debug: only simulated runs can be debugged, and this run is live")
-    if not driver_kind(plan).capabilities.supports_debugger:
+    if driver_kind(plan) is not DriverKind.PROCESS_SIM:
         raise UserError(
             f"--debug: only external programs can be debugged, and {plan.system.name} has no "
             "processes"

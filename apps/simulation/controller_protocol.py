@@ -16,9 +16,22 @@ from weaklink.harness.contracts.driver import (
     WakeCommand,
 )
 from weaklink.harness.history.op import Op
+from weaklink.harness.plan.schema import Plan
 
 # The environment variable that passes the user's PYTHONPATH to the controller.
 USER_PYTHONPATH_VAR = "WEAKLINK_PYTHONPATH"
+
+
+class DebuggedPlan(Plan):
+    """The plan of a replay with `--debug`.
+
+    Every controller imports this module, so receiving such a plan does not change the run.
+
+    Attributes:
+        stop_at: A node, and the time at which to stop it for a debugger.
+    """
+
+    stop_at: tuple[str, Nanos] | None = None
 
 
 class InterpreterCall(Struct, frozen=True, array_like=True):

@@ -21,6 +21,7 @@ from weaklink.apps.intercept.steps import StepReached
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.simulation.controller_protocol import (
     USER_PYTHONPATH_VAR,
+    DebuggedPlan,
     decode_call,
     encode_commands,
 )
@@ -245,8 +246,9 @@ class _ControllerSession:
         self._interpreter = interpreter
         self._on_status = on_status
         self._run_spec = run_spec
+        plan = run_spec[0]
         # The node and time of `--debug`. Cleared when the debugger has opened.
-        self.pending_breakpoint = run_spec[0].debug if isinstance(run_spec[0], Plan) else None
+        self.pending_breakpoint = plan.stop_at if isinstance(plan, DebuggedPlan) else None
         self._started: dict[int, GuestProcess] = {}
         # By node directory: the entries that the program did not create.
         self._initial_files: dict[Path, set[str]] = {}

@@ -33,7 +33,6 @@ class DriverCapabilities(Struct, frozen=True, kw_only=True):
         supports_service_times: Whether a plan can set the time that nodes spend on a message.
         controls_schedule: Whether the driver chooses the interleaving of threads and messages, and
             can record, replay and shrink those choices.
-        supports_debugger: Whether a replay can stop a node at a given time for a debugger.
     """
 
     mode: DriverMode
@@ -41,7 +40,6 @@ class DriverCapabilities(Struct, frozen=True, kw_only=True):
     supports_hosts: bool = False
     supports_service_times: bool = False
     controls_schedule: bool = False
-    supports_debugger: bool = False
 
 
 class DriverKind(StrEnum):
@@ -60,7 +58,7 @@ class DriverKind(StrEnum):
 _CAPABILITIES = {
     DriverKind.SIM: DriverCapabilities(mode=DriverMode.SIM, supports_service_times=True),
     DriverKind.PROCESS_SIM: DriverCapabilities(
-        mode=DriverMode.SIM, runs_processes=True, controls_schedule=True, supports_debugger=True
+        mode=DriverMode.SIM, runs_processes=True, controls_schedule=True
     ),
     DriverKind.LIVE: DriverCapabilities(
         mode=DriverMode.LIVE, runs_processes=True, supports_hosts=True

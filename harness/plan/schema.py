@@ -559,7 +559,6 @@ class Plan(PlanDocument):
             `PlanNode.collect_variables`.
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
-        debug: A node, and the time at which to stop it for a debugger.
         sections: The keys that optional packages define.
         is_smoke: Whether this is a smoke run; see apps/services/building/smoke.py.
     """
@@ -567,7 +566,6 @@ class Plan(PlanDocument):
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     shell_variables: Mapping[str, str | None] = {}
-    debug: tuple[str, Nanos] | None = None
     is_smoke: bool = False
     sections: tuple[PlanSection, ...] = msgspec.field(default_factory=list_default_sections)
 
