@@ -78,6 +78,12 @@ class ApplicationSection(PlanSection):
             plan = plan.with_section(ApplicationSection, python_path=python_path)
         return plan
 
+    def check(self, plan: Plan, tree: PlanNode) -> Iterator[OptionError]:
+        # Containers cannot be simulated either, and have their own error.
+        if has_command(plan) and plan.driver.deterministic and plan.system.name != COMPOSE:
+            message = "a command cannot be simulated: use `driver: live`, which is its default"
+            yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+
     def is_template(self, field: str) -> bool:
         return _REQUEST_FIELD.match(field) is not None
 

@@ -47,6 +47,15 @@ PLAN_SECTIONS = {
     "compose": "weaklink.apps.plan_sections:ComposeSection",
     "sweep": "weaklink.apps.plan_sections:SweepSection",
 }
+# By `Plan.kind`.
+WORKLOAD_BUILDERS = {
+    "application": "weaklink.apps.services.building.workload_builder:ApplicationWorkloadBuilder",
+    "sweep-session": "weaklink.apps.services.building.workload_builder:ApplicationWorkloadBuilder",
+}
+RUN_ASSEMBLERS = {
+    "application": "weaklink.apps.services.building.assembler:ApplicationAssembler",
+    "sweep-session": "weaklink.apps.sweep.assembler:SessionAssembler",
+}
 WORKLOADS = {
     "operations": "weaklink.apps.services.workload.generator:build_custom_workload",
     "command": "weaklink.apps.services.workload.command:build_command_workload",

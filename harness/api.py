@@ -10,9 +10,10 @@ from typing import Any
 
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import BaseCluster
+from weaklink.harness.cluster.system_loader import load_system
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_built_plan, load_system
+from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.executors.subprocess_run import (

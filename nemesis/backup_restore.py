@@ -21,7 +21,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.membership import ActionGenerator
-from weaklink.nemesis.options import FaultConflicts, FaultDefinition, TargetedOptions
+from weaklink.nemesis.options import FaultConflicts, FaultDefinition, FaultNeeds, TargetedOptions
 
 
 class BackupRestoreNemesis:
@@ -111,5 +111,9 @@ def restore_fault(options: RestoreOptions) -> FaultDefinition:
     # All nodes must stay down until they have the backup.
     conflicts = FaultConflicts(exclusive_ops=("restore",))
     return FaultDefinition(
-        BackupRestoreNemesis(options.grace_period), "backup", "restore", conflicts=conflicts
+        BackupRestoreNemesis(options.grace_period),
+        "backup",
+        "restore",
+        conflicts=conflicts,
+        needs=FaultNeeds(rolls_back_writes=True),
     )

@@ -21,7 +21,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import fault_report
-from weaklink.nemesis.options import FaultDefinition, FaultOptions
+from weaklink.nemesis.options import FaultDefinition, FaultNeeds, FaultOptions
 
 
 class ExecNemesis:
@@ -93,5 +93,10 @@ def exec_fault(options: ExecOptions) -> FaultDefinition:
     nemesis = ExecNemesis(tuple(map(str, options.command)), options.timeout)
     # The fault needs no duration, because it lasts until the command exits.
     return FaultDefinition(
-        nemesis, "exec", "await-exec", default_duration=0, cycle=nemesis.fault_cycle
+        nemesis,
+        "exec",
+        "await-exec",
+        default_duration=0,
+        cycle=nemesis.fault_cycle,
+        needs=FaultNeeds(programs=(str(options.command[0]),)),
     )

@@ -30,7 +30,7 @@ from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.base import get_action_nodes
 from weaklink.nemesis.disk import HEAL_DISK
 from weaklink.nemesis.membership import ActionGenerator
-from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+from weaklink.nemesis.options import FaultDefinition, FaultNeeds, TargetedOptions
 
 
 class CorruptFileOptions(TargetedOptions):
@@ -136,7 +136,12 @@ class FileCorruptionNemesis:
 
 def corrupt_file_fault(options: CorruptFileOptions) -> FaultDefinition:
     """Define the `corrupt-file` fault, which flips bits in a file or truncates it."""
-    return FaultDefinition(FileCorruptionNemesis(options), CORRUPT_FILE, HEAL_DISK)
+    return FaultDefinition(
+        FileCorruptionNemesis(options),
+        CORRUPT_FILE,
+        HEAL_DISK,
+        needs=FaultNeeds(damages_files=True, allows_outage=options.allow_outage),
+    )
 
 
 def exceeds_minority(options: Mapping[str, Any], system: System) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
@@ -34,6 +34,24 @@ class FaultConflicts(Struct, frozen=True):
     exclusive_ops: tuple[str, ...] = ()
 
 
+class FaultNeeds(Struct, frozen=True):
+    """What the driver must prepare for a fault, and what the checkers must allow for.
+
+    Attributes:
+        programs: The programs that the fault runs on the controller's machine.
+        new_options: The options with which it restarts its targets, if it changes any.
+        rolls_back_writes: Whether it discards acknowledged writes on purpose.
+        damages_files: Whether it changes the files of a program.
+        allows_outage: Whether a correct system may stop serving for good.
+    """
+
+    programs: tuple[str, ...] = ()
+    new_options: Mapping[str, Any] | None = None
+    rolls_back_writes: bool = False
+    damages_files: bool = False
+    allows_outage: bool = False
+
+
 class FaultDefinition(Struct, frozen=True):
     """A nemesis, and everything that is needed to schedule its fault.
 
@@ -46,6 +64,7 @@ class FaultDefinition(Struct, frozen=True):
         cycle: Returns the steps of one injection, given its start op, duration and stop op. With
             None, they are the start op, a sleep and the stop op.
         conflicts: Which operations must not overlap with those of other faults.
+        needs: What the fault requires of the driver and the checkers.
         trigger_suspends_node: Whether the node that triggers the fault waits for its injection.
     """
 
@@ -56,6 +75,7 @@ class FaultDefinition(Struct, frozen=True):
     cycle: Callable[[Op, Nanos, Op], Iterable[Any]] | None = None
     conflicts: FaultConflicts = FaultConflicts()
     trigger_suspends_node: bool = False
+    needs: FaultNeeds = FaultNeeds()
 
 
 class FaultOptions(ScheduleOptions):

@@ -24,7 +24,7 @@ from weaklink.nemesis import target
 from weaklink.nemesis.composite import CompositeNemesis
 from weaklink.nemesis.final_heals import FinalHeals
 from weaklink.nemesis.injections import FaultInjections
-from weaklink.nemesis.options import FaultConflicts, FaultDefinition, FaultOptions
+from weaklink.nemesis.options import FaultConflicts, FaultDefinition, FaultNeeds, FaultOptions
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -36,6 +36,7 @@ class NemesisPackage(Struct, frozen=True):
         generator: Emits the operations that start and stop the fault.
         final_generator: Heals the fault at the end of the run.
         conflicts: Which of those operations must not overlap with those of other faults.
+        needs: What the fault requires of the driver and the checkers.
     """
 
     name: str
@@ -43,6 +44,7 @@ class NemesisPackage(Struct, frozen=True):
     generator: Any
     final_generator: Any
     conflicts: FaultConflicts = FaultConflicts()
+    needs: FaultNeeds = FaultNeeds()
 
 
 def build_package(

@@ -31,7 +31,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.membership import ActionGenerator
-from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+from weaklink.nemesis.options import FaultDefinition, FaultNeeds, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
 DEFAULT_DOWNTIME = 100 * MS  # Per node, unless the plan gives a `duration`.
@@ -368,5 +368,10 @@ def upgrade_fault(options: UpgradeOptions) -> FaultDefinition:
     inner = UpgradeNemesis(options.to, options.grace_period, is_permanent=not has_end)
     nemesis = RollingNemesis(inner, "upgrade", options.node_interval, inner)
     return FaultDefinition(
-        nemesis, "upgrade", "roll-back", default_duration=FOREVER, cycle=nemesis.fault_cycle
+        nemesis,
+        "upgrade",
+        "roll-back",
+        default_duration=FOREVER,
+        cycle=nemesis.fault_cycle,
+        needs=FaultNeeds(new_options=options.to),
     )

@@ -15,8 +15,9 @@ from tests.unit.checker.linearizability import test_oracle
 from weaklink import MODELS
 from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.contracts.nemesis import CUSTOM_FAULT
-from weaklink.harness.runner.building.build import is_runnable, load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
+from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis import REGISTRY
 

@@ -23,7 +23,7 @@ import pytest
 from tests.support.paths import TREES, list_tracked_files
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
-from weaklink.harness.runner.building.build import find_plan_errors
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags, plan_from_flags
 

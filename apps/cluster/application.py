@@ -14,6 +14,7 @@ from weaklink.apps.checkpoints.adapters import SupportsCheckpoints
 from weaklink.apps.checkpoints.state import ControllerState
 from weaklink.apps.checkpoints.store import CheckpointError
 from weaklink.apps.checkpoints.workspace import CheckpointWorkspace, WorkspaceDirectories
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.cluster.interception import InterceptingCluster
 from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
@@ -37,6 +38,7 @@ class ApplicationCluster(InterceptingCluster):
     """A cluster with stubs, interception and checkpoints."""
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        config = extend_config(config)
         super().__init__(config, directory, options)
         self._captured_secrets: dict[str, None] = {}  # An ordered set.
         self._checkpoint_cleanup = contextlib.ExitStack()
@@ -55,6 +57,9 @@ class ApplicationCluster(InterceptingCluster):
     async def close(self) -> None:
         with self._checkpoint_cleanup:
             await super().close()
+
+    def _list_working_directories(self) -> set[str]:
+        return {*super()._list_working_directories(), self._config.command_directory} - {""}
 
     def _choose_role_interval_s(self) -> float:
         if not self._config.session:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.config import ApplicationConfig, extend_config
 from weaklink.apps.cluster.stubs import StubCluster
 from weaklink.apps.intercept.actions import KillSender, MarkStepFault
 from weaklink.apps.intercept.bypass_monitor import BypassMonitor
@@ -47,8 +48,10 @@ from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 class InterceptingCluster(StubCluster):
     """A cluster whose connections are parsed, if its run tracks steps or disrupts requests."""
 
+    _config: ApplicationConfig
+
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        super().__init__(config, directory, options)
+        super().__init__(extend_config(config), directory, options)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
         self._step_callbacks: dict[str, Callable[[NodeId], None]] = {}

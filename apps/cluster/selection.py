@@ -5,6 +5,7 @@ Every live run of external programs imports this module, so it imports the clust
 
 from __future__ import annotations
 
+from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import SupportsOwnHosts
@@ -33,9 +34,7 @@ class ApplicationClusterSelector(ClusterSelector):
 
 
 def _needs_application_cluster(config: DriverConfig) -> bool:
-    if config.application or config.session or config.checkpoint_store:
-        return True
-    if config.records_steps:
+    if isinstance(config, ApplicationConfig):
         return True
     if isinstance(config.system, MultiServiceSystem) and config.system.auxiliaries:
         return True

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.intercept.steps import DISK, StepEvent
-from weaklink.apps.services.building.checkers import list_declared_operations
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.base.errors import UserError, WeaklinkError
@@ -46,7 +45,7 @@ class ApplicationFuzzSupport(FuzzSupport):
         return samplers, gaps
 
     def is_optional(self, plan: Plan, operation: str) -> bool:
-        declared = list_declared_operations(build_plan(plan), [operation]).get(operation)
+        declared = build_plan(plan).workload_builder.describe_operations([operation]).get(operation)
         return declared is None or declared.min_ok_ops == 0
 
 

@@ -15,6 +15,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.config import extend_config
+from weaklink.apps.cluster.driver import ApplicationDriver
 from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.apps.simulation.controller_protocol import (
     USER_PYTHONPATH_VAR,
@@ -30,11 +32,11 @@ from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.base.project_imports import protect_own_imports
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.assembler import create_assembler
 
 skip_httpx_command_line()  # The fork server imports httpx after this module, and before `main`.
 
@@ -93,9 +95,9 @@ def main() -> None:
     if isinstance(setup, Plan):
         redactor = SecretRedactor(setup).redact
         built = build.build_plan(replace(setup, driver=DriverMode.LIVE, hosts="local"))
-        config = build.build_driver_config(built)
+        config = create_assembler(built.plan).build_driver_config(built)
         # The properties keep the settling period of a simulation.
-        setup = replace(config.with_hook(hook), properties=properties)
+        setup = extend_config(config.with_hook(hook), properties=properties)
     setup = replace(setup, hosts="simulated", directory=folder)
 
     def on_status(status: DriverStatus) -> None:
@@ -104,7 +106,7 @@ def main() -> None:
     forward_secret = cache(partial(call_simulator, "secret"))  # Once for each value.
     try:
         with redacting(redactor), subscribe_to_secrets(forward_secret):
-            result: Any = LiveDriver().drive(setup, RemoteInterpreter(), on_status)
+            result: Any = ApplicationDriver().drive(setup, RemoteInterpreter(), on_status)
     except WeaklinkError as error:
         result = error
     call_simulator("finish", pickle.dumps(result), setup.hook.effect if setup.hook else "")

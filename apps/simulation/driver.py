@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.intercept.request_faults import InterceptionReport
 from weaklink.apps.intercept.steps import StepReached
 from weaklink.apps.services.properties.syntax import Property
@@ -87,8 +88,7 @@ PRELOADED_PACKAGES = (
     "weaklink.apps.cluster.selection",
     "weaklink.apps.simulation.backend.cluster",
     "weaklink.apps.simulation.provider",
-    "weaklink.apps.services.building.properties",
-    "weaklink.apps.services.building.python_code",
+    "weaklink.apps.services.building.assembler",
     "weaklink.harness.runner.building.driver_options",
     "weaklink.harness.runner.building.external_validation",
 )
@@ -119,7 +119,12 @@ class ProcessSimDriver:
             view = simulator.view
             run_dir = simulator.view.run_dir
             directory = Path(view.to_guest_path(str(run_dir)))
-            run_spec = self._plan or config, directory, config.hook, config.properties
+            run_spec = (
+                self._plan or config,
+                directory,
+                config.hook,
+                extend_config(config).properties,
+            )
             session = _ControllerSession(
                 simulator, interpreter, on_status, run_spec, config.triggers
             )

@@ -80,7 +80,7 @@ def _list_controller_modules(plan: Plan) -> list[str]:
     if has_python_code(plan):
         modules += PYTHON_WORKLOAD_MODULES
     if get_session(plan):
-        modules.append("weaklink.apps.sweep.scenario.session")
+        modules.append("weaklink.apps.sweep.assembler")
     return modules
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from weaklink.apps.checkpoints.store import CheckpointStore
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.plan_sections import COMPOSE, get_session, has_command, has_scenario
+from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.sweep import databases, request_cases, sweep_cases
 from weaklink.apps.sweep.model import ScenarioModel
@@ -75,7 +76,7 @@ class SweepBaseline:
         is_simulated = plan.driver.deterministic
         recording, self._long_recording = _make_recording_plans(plan, campaign.overrides)
         built = build.build_plan(recording)  # Report now if steps cannot be observed.
-        periods = choose_periods(plan, built.properties, is_simulated=is_simulated)
+        periods = choose_periods(plan, list_properties(built), is_simulated=is_simulated)
         self.runs = RunPlanner(
             recording, campaign.overrides.results_dir, directory, periods.effect_timeout
         )
@@ -93,7 +94,7 @@ class SweepBaseline:
         self._uses_checkpoints = not (
             is_simulated or options.is_isolated or campaign.executor.dask_scheduler
         )
-        self._has_properties = bool(built.properties)
+        self._has_properties = bool(list_properties(built))
         self._has_load_checks = False
         self._has_data_checks = False
 

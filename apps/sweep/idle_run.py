@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.intercept.traffic import UndecodedTraffic
 from weaklink.apps.sweep.gaps import ObservedActivity
@@ -44,7 +45,7 @@ class _QueryRemover:
     effect = ""
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        return replace(config, properties=())
+        return extend_config(config, properties=())
 
 
 def _run_without_queries(plan: Plan) -> ObservedActivity:

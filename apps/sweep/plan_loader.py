@@ -11,7 +11,7 @@ from weaklink.apps.sweep.command_workload import remove_dependent_properties, re
 from weaklink.harness.base.errors import PlanWarning, UserError
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import validate_parsed
+from weaklink.harness.runner.building.plan_builder import PlanBuilder
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_plan_files
 
 
@@ -52,4 +52,4 @@ def load_sweep_plan(
             issue._replace(message=issue.message + hint) if issue.path == "workload" else issue
             for issue in parsed.issues
         ]
-    return validate_parsed(parsed, imports_plugins=True).plan
+    return PlanBuilder.from_parsed(parsed, imports_plugins=True).plan

@@ -14,6 +14,7 @@ from weaklink.apps.plan_sections import (
     encode_session,
     get_session,
 )
+from weaklink.apps.services.workload.command_options import INTERACTIVE_COMMAND
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.request_cases import make_case_spec
 from weaklink.apps.sweep.scheduler import REFERENCE_RUNS, SweepTask
@@ -21,7 +22,6 @@ from weaklink.apps.sweep.session_spec import FIRST_CHECKPOINT, SessionSpec, Star
 from weaklink.apps.sweep.sweep_cases import SweepCase, make_case_plan
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.reproduction.repro_command import format_sweep_command
 from weaklink.harness.search.case_source import PlannedRun

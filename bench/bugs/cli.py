@@ -21,7 +21,8 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building import build, seeded_bugs
+from weaklink.harness.runner.building import seeded_bugs
+from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.executors.process_pool import imap_unordered
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
@@ -345,7 +346,7 @@ def _to_fuzz_job(
             else plan
             for plan in base_plans
         ]
-        base_plans = [plan for plan in base_plans if build.is_runnable(plan)]
+        base_plans = [plan for plan in base_plans if is_runnable(plan)]
     return replace(job, plans=tuple(base_plans), baseline_plans=(), fuzz_seed=first_seed)
 
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Collection
 
 from weaklink.harness.history.op import Op
 
@@ -22,19 +21,3 @@ def is_read(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
     if op.f in read_ops:
         return True
     return op.f == "txn" and bool(op.value) and all(micro_op[0] == "r" for micro_op in op.value)
-
-
-def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
-    """Return the names of a plan's custom operations that are read-only.
-
-    >>> find_custom_read_ops({"order": {"post": "/orders"}, "look": {"get": "/orders"}})
-    frozenset({'look'})
-    """
-    return frozenset(
-        name
-        for name, requests in operations.items()
-        if all(
-            "get" in request or str(request.get("sql")).lower().startswith("select")
-            for request in (requests if isinstance(requests, list) else [requests])
-        )
-    )

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
+from typing import Annotated, Any, Protocol, TypeVar
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -18,7 +17,6 @@ from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_connection_faults
 from weaklink.harness.contracts.service_time import ServiceTimes
@@ -26,9 +24,6 @@ from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
-
-if TYPE_CHECKING:
-    from weaklink.harness.contracts.application import ApplicationPort
 
 
 class InvokeCommand(Struct, frozen=True, gc=False):
@@ -163,8 +158,6 @@ class DriverConfig(Struct, frozen=True):
         service_times: How long nodes are busy with each message. Only the simulator supports this.
         hosts: Where nodes run: "local", "namespaces", or ssh:// addresses. Only the live driver
             supports values other than "local".
-        properties: The plan's parsed properties, which a driver only passes on to `application`.
-        application: The workload's clients and queries, if the system consists of services.
         reconfigure: Rebuilds the system for a node that is upgraded, given the additional options
             of the node's service.
         upgrades: For each upgrade fault, one of its target nodes and the options that it changes.
@@ -172,23 +165,14 @@ class DriverConfig(Struct, frozen=True):
         triggers: The triggers that faults wait for; see harness/injection/triggers.py.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
-        is_smoke: Whether to record all requests, and evaluate each property once at the end.
         recovery_time: How long a fault excuses errors after it has ended, in nanoseconds.
         ports: The ports for external programs that share a private loopback interface, in the order
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
             hosts cannot inject is then skipped, instead of preventing the start.
         may_destroy_data: Whether the faults may destroy more data than the system tolerates.
-        records_steps: Whether the history records the requests between services.
-        step_faults: The faults that wait for their steps from the start of the workload.
-        command_directory: The resolved working directory of the workload's command, or "".
-        monitors_bypasses: Whether a recording of steps also looks for unintercepted traffic.
-        session: Sends the requests and injects the faults in place of the interpreter. It gets
-            this configuration, the `LiveEnvironment`, and a function that records an event.
         capture_directory: Where a live run of state machines captures its steps and messages,
             without redacting them. None captures nothing.
-        checkpoint_store: The path of the `CheckpointStore` that the run saves to or starts from.
-        restored_checkpoint: The checkpoint from which the nodes start, or "" for a new cluster.
     """
 
     spec: SystemSpec
@@ -201,27 +185,17 @@ class DriverConfig(Struct, frozen=True):
     pipeline: int = 1
     service_times: ServiceTimes = ServiceTimes()
     hosts: str | tuple[str, ...] = "local"
-    properties: Sequence[Any] = ()
-    application: ApplicationPort | None = None
     reconfigure: Callable[[NodeId, Mapping[str, Any]], System] = reject_reconfiguration
     upgrades: Sequence[tuple[NodeId, Mapping[str, Any]]] = ()
     fault_programs: Sequence[str] = ()
     triggers: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None
-    is_smoke: bool = False
     recovery_time: Nanos = 0
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
     may_destroy_data: bool = False
-    records_steps: bool = False
-    step_faults: tuple[StepFault, ...] = ()
-    command_directory: str = ""
-    monitors_bypasses: bool = True
-    session: Callable[[DriverConfig, Any, Callable[[Op], None]], Awaitable[None]] | None = None
     capture_directory: Path | None = None
-    checkpoint_store: Path | None = None
-    restored_checkpoint: str = ""
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""
@@ -229,8 +203,8 @@ class DriverConfig(Struct, frozen=True):
 
     @property
     def intercepts_requests(self) -> bool:
-        """Whether the run must parse connections, to track steps or to disrupt requests."""
-        return self.records_steps or has_connection_faults(self.nemesis)
+        """Whether the run needs access to single connections, which TCP relays provide."""
+        return has_connection_faults(self.nemesis)
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
         """Parse the plan's `driver_options` into the struct `cls`, ignoring keys that it lacks.
@@ -246,12 +220,7 @@ class DriverConfig(Struct, frozen=True):
         If the configuration has a `wrap_client` function, the client is passed through that
         function, and the wrapper is returned.
         """
-        client: ClientStateMachine
-        if self.application:
-            assert isinstance(self.system, ExternalSystem)
-            client = GatewayClient(home, self.system, self.application.clients.client_settings)
-        else:
-            client = self.system.client(client_id, home, rng)
+        client = self.system.client(client_id, home, rng)
         return self.wrap_client(client, client_id, rng) if self.wrap_client else client
 
 

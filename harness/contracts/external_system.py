@@ -735,3 +735,21 @@ class GatewayClient:
         return SetTimer(
             TIMEOUT_TIMER, max(0, min(request.deadline for request in self._pending.values()) - now)
         )
+
+
+class ClientProvider(Protocol):
+    """Opens clients: an `ExternalSystem`, or a workload that has its own clients."""
+
+    client_settings: ClientSettings
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Open a client, as `ExternalSystem.open_client` does."""
+        ...

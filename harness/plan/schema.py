@@ -560,13 +560,11 @@ class Plan(PlanDocument):
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
         sections: The keys that optional packages define.
-        is_smoke: Whether this is a smoke run; see apps/services/building/smoke.py.
     """
 
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     shell_variables: Mapping[str, str | None] = {}
-    is_smoke: bool = False
     sections: tuple[PlanSection, ...] = msgspec.field(default_factory=list_default_sections)
 
     def get_section(self, cls: type[SectionT]) -> SectionT:

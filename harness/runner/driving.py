@@ -30,11 +30,9 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
 from weaklink.harness.runner.monitoring.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.run_options import StatusCallback
 from weaklink.harness.store.run_directory import HISTORY_FILE, RunDirectory
-from weaklink.harness.store.run_result import EVIDENCE_CHECK
 
 # The CPU time limit of each check in a run with `max_events`.
 _CHECK_BASE_TIME = 3 * SECOND
@@ -169,8 +167,8 @@ def run_and_record(
     recorder = OpRecorder(run_dir, test.online_checker, secrets if may_have_secrets else None)
     log = run_dir.log if run_dir else None
     interpreter = Interpreter(test.generator, plan.concurrency, recorder, log=log)
-    if test.declarations:
-        interpreter.on_observation(test.declarations, 0)
+    for event in test.initial_events:
+        interpreter.on_observation(event, 0)
 
     try:
         with ExitStack() as stack:
@@ -223,7 +221,7 @@ def _drive_test(
     nodes' files go to a temporary directory. `ops` is the history, which grows as `interpreter`
     records events.
     """
-    health_check = _create_health_check(test)
+    health_check = test.health_check
     path = run_dir.path if run_dir else None
     with ExitStack() as stack:
         if path is None and (test.capabilities.runs_processes or has_forbidden_patterns(test)):
@@ -254,18 +252,6 @@ def _drive_test(
                     events += find_forbidden_lines(path, node, rules)
             for op in events:
                 interpreter.on_observation(op, 0)
-
-
-def _create_health_check(test: build.RunnableTest) -> OperationHealthCheck | None:
-    """Return the monitor that aborts a run if the operations on an external system all fail."""
-    config = test.driver_config
-    if not isinstance(config.system, ExternalSystem) or config.session:
-        return None
-    from weaklink.apps.services.checkers.evidence import EvidenceChecker
-
-    evidence = test.checkers.get(EVIDENCE_CHECK)
-    required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
-    return OperationHealthCheck(required)
 
 
 def has_forbidden_patterns(test: build.RunnableTest) -> bool:

@@ -198,8 +198,8 @@ def _prepare_replay(run: FinishedRun) -> Iterator[tuple[DriverConfig, Interprete
     recorder = OpRecorder(None, test.online_checker, run.secrets or None)
     try:
         interpreter = Interpreter(test.generator, run.plan.concurrency, recorder)
-        if test.declarations:
-            interpreter.on_observation(test.declarations, 0)
+        for event in test.initial_events:
+            interpreter.on_observation(event, 0)
         with redacting(run.secrets.redact):
             yield test.driver_config, interpreter, recorder.ops
     finally:

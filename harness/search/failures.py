@@ -13,7 +13,7 @@ from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_saved_plan
+from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
@@ -82,7 +82,7 @@ def _load_example_plan(path: Path) -> Plan | None:
     if not path.is_file():  # The run was deleted.
         return None
     try:
-        return load_saved_plan(path, ["test_count=1"]).plan
+        return load_built_plan(path, ["test_count=1"], warns=False).plan
     except PlanError as error:
         log_warning(f"{path} is no longer a valid plan: {error}")
         return None

@@ -181,7 +181,7 @@ def shrink_saved_run(
     """
     search_time_s = time_limit / SECOND
     stored = load_run(run_dir)
-    plan = build.load_saved_plan(run_dir / "plan.yaml").plan
+    plan = build.load_built_plan(run_dir / "plan.yaml", warns=False).plan
     seconds_spent = _start_stopwatch(plan_info.driver_kind(plan), max_slowdown)
     target_plan, signature = _select_target_failure(
         run_dir, plan, convert(stored.results.get("results", {}), dict[str, CheckOutcome])

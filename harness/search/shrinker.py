@@ -54,8 +54,9 @@ from weaklink.harness.plan.schema import (
     ScheduledOp,
     list_package_names,
 )
-from weaklink.harness.runner.building import build, components
+from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
 from weaklink.harness.search.random_plans import RESEED_OPTIONS
@@ -675,7 +676,7 @@ def _simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     """Propose one of the simpler variants of the plan. Each miss selects the next variant."""
     plans = [plan for plan in _generate_simpler_plans(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
-    return plan if plan and build.is_runnable(plan) else None
+    return plan if plan and is_runnable(plan) else None
 
 
 def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
@@ -719,7 +720,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
 def _generate_smaller_clusters(plan: Plan) -> Iterable[Plan]:
     """Yield variants of `plan` with fewer keys, nodes or clients."""
     workload = plan.workload
-    keys = workload.options.get("keys", components.build_workload(plan).keys)
+    keys = workload.options.get("keys", build_plan_workload(plan).keys)
     if isinstance(keys, int) and keys > 1 and not _has_explicit_ops(plan):
         for key_count in (1, keys // 2):
             options = {**workload.options, "keys": key_count}
@@ -818,7 +819,7 @@ def _make_ops_explicit(run: FailingRun) -> Plan | None:
     if len(invoked) > MAX_SCHEDULED_OPS:
         return None
     plan = replace(plan, burst_on_role_change=0)
-    if not components.build_workload(plan).supports_op_list:
+    if not build_plan_workload(plan).supports_op_list:
         return replace(
             plan, ops=tuple(ScheduledOp(op.time) for op in invoked if op.time < plan.time_limit)
         )

@@ -11,7 +11,7 @@ import pytest
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path, options_type
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import find_plan_errors
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 
 
 def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[tuple[str, str]]:

@@ -8,9 +8,11 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from weaklink.apps.intercept.lasting_faults import has_lasting_faults
 from weaklink.apps.plan_sections import ApplicationSection, get_session, has_python_code
 from weaklink.apps.services.building.python_code import import_python_code
 from weaklink.apps.services.properties.language_limits import add_python_hint, reject_expressions
+from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.properties.syntax import Property, QueryProperty, parse_properties
 from weaklink.apps.services.properties.timing import max_polling_time
 from weaklink.apps.services.properties.watch_periods import apply_default_periods
@@ -32,21 +34,24 @@ from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan, try_build
+from weaklink.harness.runner.building.workload_builder import try_build
 
 
-def build_properties(resolved: ResolvedPlan, errors: list[OptionError]) -> list[Property]:
-    """Return the plan's YAML and Python properties, with the default periods filled in.
+def build_properties(
+    plan: Plan, system: System | None, python: PythonDeclarations, errors: list[OptionError]
+) -> list[Property]:
+    """Return the plan's YAML and Python properties. `system` is None if it is invalid.
 
     `errors` has the problems that were found in the plan so far, and is updated in place.
     """
-    by_name = {prop.name: prop for prop in _parse_yaml_properties(resolved, errors)}
-    if resolved.python:
-        by_name |= {prop.name: prop for prop in resolved.python.properties}
+    by_name = {prop.name: prop for prop in _parse_yaml_properties(plan, system, errors)}
+    by_name |= {prop.name: prop for prop in python.properties}
     errors[:] = map(add_python_hint, errors)
+    return list(by_name.values())
 
-    plan = resolved.plan
+
+def fill_in_periods(plan: Plan, declared: Sequence[Property]) -> list[Property]:
+    """Return the properties with the default periods for the plan's driver and faults."""
     properties = [
         apply_default_periods(
             prop,
@@ -55,7 +60,7 @@ def build_properties(resolved: ResolvedPlan, errors: list[OptionError]) -> list[
             has_faults=bool(plan.nemesis or get_session(plan)),
             has_lasting_faults=has_lasting_faults(plan),
         )
-        for prop in by_name.values()
+        for prop in declared
     ]
     if (
         session := get_session(plan)
@@ -64,8 +69,9 @@ def build_properties(resolved: ResolvedPlan, errors: list[OptionError]) -> list[
     return properties
 
 
-def _parse_yaml_properties(resolved: ResolvedPlan, errors: list[OptionError]) -> Sequence[Property]:
-    plan = resolved.plan
+def _parse_yaml_properties(
+    plan: Plan, system: System | None, errors: list[OptionError]
+) -> Sequence[Property]:
     operations = None
     login = None
     with suppress(OptionErrors):  # They are reported for the workload.
@@ -79,7 +85,6 @@ def _parse_yaml_properties(resolved: ResolvedPlan, errors: list[OptionError]) ->
         has_login=has_login(plan.workload.options),
     )
     properties = try_build(errors, ("properties",), parse) or ()
-    system = resolved.unbound_system
     if system and operations is not None:
         try_build(errors, ("properties",), _check_queries, properties, operations, login, system)
     if operations:

@@ -2,32 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from weaklink.apps.plan_sections import ApplicationSection, find_python_properties, has_user_class
-from weaklink.apps.services.properties.python_declarations import (
-    PythonDeclarations,
-    PythonOperation,
-)
+from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.properties.syntax import PythonProperty
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.plan.schema import Plan
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import UserCode
-
-
-def import_operations(plan: Plan) -> Sequence[PythonOperation]:
-    """Import a plan's `User` class, and return its operations. Raise OptionErrors on failure."""
-    from weaklink.apps.services.workload.users import loader
-
-    user_class, _ = loader.load_user_class(
-        plan.workload.name, plan.get_section(ApplicationSection).python_path
-    )
-    return loader.describe_operations(user_class)
 
 
 def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:

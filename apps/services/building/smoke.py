@@ -13,8 +13,10 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.plan_sections import has_custom_operations
-from weaklink.apps.services.building.checkers import list_declared_operations
+from weaklink.apps.services.building.assembler import build_application_driver
+from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
 from weaklink.harness import generator as gen
@@ -30,7 +32,7 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverResult
+from weaklink.harness.contracts.driver import DriverConfig, DriverResult
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode, list_remedies
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
@@ -42,8 +44,7 @@ from weaklink.harness.history.op import FAIL, INVOKE, OK, SMOKE_RESULT_F, TRACE_
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import PinnedClients, Plan
 from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.checkers import build_checkers
-from weaklink.harness.runner.building.components import build_driver
+from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.store.node_logs import list_nodes_with_logs, read_node_log
@@ -148,7 +149,6 @@ def make_smoke_plan(built: BuiltPlan) -> Plan:
     has_order = built.workload.smoke_generator is not None
     return replace(
         built.plan,
-        is_smoke=True,
         nemesis=(),
         expect={},
         ops=None,
@@ -174,9 +174,10 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
         redacting(secrets.redact),
         subscribe_to_secrets(secrets.add_captured),
     ):
-        config = replace(build.build_driver_config(built), directory=directory)
+        config = create_assembler(plan).build_driver_config(built)
+        config = replace(config.with_hook(_SmokeHook()), directory=directory)
         try:
-            ending = build_driver(plan, built.system).drive(config, interpreter, lambda _: None)
+            ending = build_application_driver(built).drive(config, interpreter, lambda _: None)
         except InfrastructureError as error:
             ending = DriverResult({}, infrastructure_errors=[describe_exception(error)])
         log_tails = _read_log_tails(directory)
@@ -197,6 +198,15 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
     ]
     result = SmokeResult(tuple(steps), secrets.redact(errors[0]) if errors else None)
     return replace(result, log_tails=secrets.redact(log_tails)) if result.exit_code else result
+
+
+class _SmokeHook:
+    """A `DriverConfigHook` that makes a run a smoke run, also in the simulated controller."""
+
+    effect = ""
+
+    def install(self, config: DriverConfig) -> DriverConfig:
+        return extend_config(config, is_smoke=True)
 
 
 class _OneAtATime(Struct, frozen=True):
@@ -261,7 +271,7 @@ def _list_steps(
     built: BuiltPlan, events: Sequence[Op], *, is_complete: bool
 ) -> Iterator[SmokeStep]:
     """Yield the steps that the events of a smoke run show. Each operation appears once."""
-    declared = list_declared_operations(built, built.operation_names)
+    declared = built.workload_builder.describe_operations(built.operation_names)
     operations: dict[str, SmokeStep] = {}
     ranks: dict[str, _CompletionRank] = {}
     properties: dict[str, SmokeStep] = {}
@@ -308,11 +318,11 @@ def _apply_checkers(
     ops = [event for event in events if not _is_smoke_event(event)]
     history = History([replace(op, index=index) for index, op in enumerate(ops)])
     evaluated = {step.name for step in steps if step.kind == "property"}
-    properties = [prop.name for prop in built.properties if prop.name not in evaluated]
+    properties = [prop.name for prop in list_properties(built) if prop.name not in evaluated]
     checks = list(built.workload.checkers)
     if has_custom_operations(built.plan):
         checks = [OperationAssertionChecker.name, EVIDENCE_CHECK]
-    checkers = build_checkers(built, reports_state=False)
+    checkers = create_assembler(built.plan).checker_builder(built, reports_state=False).build()
     selected = {name: checkers[name] for name in (*checks, *properties) if name in checkers}
     results = CheckSuite(selected, history).results
 
@@ -355,9 +365,11 @@ def _find_dependencies(built: BuiltPlan) -> dict[tuple[str, str], tuple[str, ...
     """Return the operations whose values each step uses, by the step's kind and name."""
     dependencies = {
         ("operation", name): tuple(sorted(operation.dependencies))
-        for name, operation in list_declared_operations(built, built.operation_names).items()
+        for name, operation in built.workload_builder.describe_operations(
+            built.operation_names
+        ).items()
     }
-    for prop in built.properties:
+    for prop in list_properties(built):
         if isinstance(prop, QueryProperty) and (name := prop.for_each or prop.counted_operation):
             dependencies["property", prop.name] = (name,)
     return dependencies

@@ -11,14 +11,17 @@ from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.services.workload.login import LoginStep
 from weaklink.apps.services.workload.operations import OperationClients, route_operations
-from weaklink.apps.services.workload.poller import PropertyPoller
+from weaklink.apps.services.workload.poller import PropertyPoller, RunClock
 from weaklink.apps.services.workload.queries import QueryExecutor
 from weaklink.apps.services.workload.scripts import ScriptedClient
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
 from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.application import ClientProvider, RunClock
-from weaklink.harness.contracts.external_system import NodeAddresses, ObservationCallback
+from weaklink.harness.contracts.external_system import (
+    ClientProvider,
+    NodeAddresses,
+    ObservationCallback,
+)
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import PythonRuntime, UserCode
@@ -92,7 +95,15 @@ class ApplicationWorkload:
         on_observation: ObservationCallback,
         stub_calls: Sequence[StubCall],
     ) -> PropertyPoller:
-        """Create the poller of `properties`. See `ApplicationPort`."""
+        """Create the poller of `properties`.
+
+        Args:
+            properties: The plan's properties.
+            addresses: Node addresses that bypass all injected faults.
+            clock: The clock of the run.
+            on_observation: Records an entry in the history.
+            stub_calls: The calls that stub services have received. The cluster appends to it.
+        """
         return PropertyPoller(
             properties, self._queries, addresses, clock, on_observation, stub_calls, self._python
         )

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from random import Random
 
 from weaklink.apps.plan_sections import COMMAND
-from weaklink.harness.client.command_options import CommandOptions
+from weaklink.apps.services.workload.command_options import CommandOptions
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec.structs import replace
 
@@ -42,7 +42,6 @@ from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.services.workload.queries import QueryExecutor, describe_query_error
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.contracts.application import RunClock
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.history.node_state import NodeId
@@ -63,6 +62,14 @@ _SEVERITY = (
     AssessmentStatus.WRONG,
 )
 _SMOKE_VERDICTS = {AssessmentStatus.HOLDS: Verdict.VALID, AssessmentStatus.WRONG: Verdict.INVALID}
+
+
+class RunClock(Protocol):
+    """The clock of a run."""
+
+    def now(self) -> Nanos:
+        """Return the time since the start of the run, in nanoseconds."""
+        ...
 
 
 class PropertyPoller:

@@ -13,12 +13,13 @@ from weaklink.apps.services.properties.evaluations import QueryAnswer
 from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.apps.services.stubs.system import StubSystem, find_stubs
 from weaklink.apps.services.workload.headers import add_default_headers, omit_login_headers
+from weaklink.apps.services.workload.http_query import QueryError, fetch_pages
 from weaklink.apps.services.workload.login import LoginStep, SessionKeeper
+from weaklink.apps.services.workload.response_lists import outline_list
 from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.client.http import NO_CONTENT
-from weaklink.harness.client.http_query import QueryError, fetch_pages
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.op_templates import OperationTemplate
 from weaklink.harness.client.outcome import (
@@ -42,7 +43,6 @@ from weaklink.harness.client.response import (
     ServiceResponse,
     classify_response,
 )
-from weaklink.harness.client.response_lists import outline_list
 from weaklink.harness.client.service_connection import (
     is_served_redis_error,
     make_redis_client,

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from weaklink.apps.services.workload.command_options import INTERACTIVE_COMMAND
 from weaklink.apps.sweep.scenario.interactive import BrowserPort
-from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
 from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 

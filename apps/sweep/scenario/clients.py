@@ -6,23 +6,24 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.cluster.config import ApplicationConfig
+from weaklink.apps.cluster.environment import ApplicationEnvironment
 from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, SupportsContainers
 from weaklink.apps.plan_sections import has_command
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.workload.assembly import ApplicationWorkload
+from weaklink.apps.services.workload.command_options import INTERACTIVE_COMMAND, CommandOptions
 from weaklink.apps.services.workload.sampler import SampledOperation
 from weaklink.apps.sweep.scenario.command import CommandScenario
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.interactive import InteractiveScenario
 from weaklink.apps.sweep.scenario.operations import InvocationRecorder, WorkloadScenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient
-from weaklink.harness.client.command_options import INTERACTIVE_COMMAND, CommandOptions
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
-from weaklink.harness.contracts.driver import DriverConfig, select_options
+from weaklink.harness.contracts.driver import select_options
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 
@@ -33,8 +34,8 @@ if TYPE_CHECKING:
 async def open_scenario(
     built_plan: Plan,
     python: PythonDeclarations,
-    config: DriverConfig,
-    environment: LiveEnvironment,
+    config: ApplicationConfig,
+    environment: ApplicationEnvironment,
     record: Callable[[Op], None],
 ) -> ScenarioClient:
     """Put a gate in front of a running application. A built-in workload has no scripts."""

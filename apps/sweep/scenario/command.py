@@ -17,6 +17,7 @@ from weaklink.apps.intercept.certificates import add_trust_variables
 from weaklink.apps.plan_sections import COMMAND
 from weaklink.apps.services.stubs.calls import CA_FILE
 from weaklink.apps.services.stubs.options import CA_FILE_PLACEHOLDER
+from weaklink.apps.services.workload.command_options import CommandOptions
 from weaklink.apps.sweep.scenario.command_engine import EXPLANATION, EngineBlocker
 from weaklink.apps.sweep.scenario.command_home import prepare_home
 from weaklink.apps.sweep.scenario.command_network import CommandNetwork
@@ -26,7 +27,6 @@ from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.apps.sweep.scenario.withheld_variables import describe_withheld
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.client.request_rendering import PLACEHOLDER_PATTERN, render_text
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import NodeAddresses

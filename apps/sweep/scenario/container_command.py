@@ -18,11 +18,11 @@ from weaklink.apps.compose.containers.hosts import ContainerHosts
 from weaklink.apps.compose.containers.processes import ContainerProcess
 from weaklink.apps.compose.containers.project import EngineProject
 from weaklink.apps.plan_sections import COMMAND
+from weaklink.apps.services.workload.command_options import CommandOptions
 from weaklink.apps.sweep.scenario.command import LOG_FILE, CommandExecution, CommandOutput
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.external_network import run_nft
 from weaklink.harness.drivers.live.hosts.host import RUNNING, STOPPED

@@ -23,12 +23,12 @@ import msgspec
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.compose.container_spec import SupportsContainers
 from weaklink.apps.plan_sections import COMMAND
+from weaklink.apps.services.workload.command_options import CommandOptions
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestGroup, RequestQueue
 from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.client.command_options import CommandOptions
 
 HANDSHAKE_TIMEOUT_S = 30.0
 

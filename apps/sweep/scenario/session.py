@@ -11,6 +11,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.cluster.config import ApplicationConfig
+from weaklink.apps.cluster.environment import ApplicationEnvironment
 from weaklink.apps.intercept.step_fault import StepNemesis
 from weaklink.apps.plan_sections import SweepSection, get_session, has_command
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
@@ -30,15 +32,15 @@ from weaklink.apps.sweep.session_spec import StartMode, encode_scenario_record
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.contracts.workload import copy_with
-from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 
 
-def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) -> DriverConfig:
+def add_session(
+    config: ApplicationConfig, plan: Plan, python: PythonDeclarations
+) -> ApplicationConfig:
     """Return a configuration that runs the plan's `sweep_session` in place of its workload."""
     spec = get_session(plan)
     assert spec is not None
@@ -59,8 +61,8 @@ async def _run_session(
     plan: Plan,
     python: PythonDeclarations,
     planned_at: Nanos,
-    config: DriverConfig,
-    environment: LiveEnvironment,
+    config: ApplicationConfig,
+    environment: ApplicationEnvironment,
     record: Callable[[Op], None],
 ) -> None:
     spec = get_session(plan)

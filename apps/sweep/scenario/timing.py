@@ -49,12 +49,11 @@ def choose_periods(
     declared = [prop.within for prop in properties if prop.sets_within]
     if plan.recovery_time is not None:
         declared.append(plan.recovery_time)
+    plan_settle = plan.get_section(ApplicationSection).settle
     settle = max((prop.settle for prop in properties if prop.sets_settle), default=default.settle)
     return WatchPeriods(
         default.window,
-        settle
-        if plan.get_section(ApplicationSection).settle is None
-        else plan.get_section(ApplicationSection).settle,
+        settle if plan_settle is None else plan_settle,
         max(declared, default=default.effect_timeout),
         default.recovery if plan.recovery_time is None else plan.recovery_time,
     )

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.cluster.environment import ApplicationEnvironment
 from weaklink.apps.intercept.steps import StepEvent, StepKind
 from weaklink.apps.sweep.effects.records import Effects
 from weaklink.apps.sweep.scenario.messages import count_messages
@@ -34,7 +35,6 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 
 # Returns what matters about the effects, and how long that must stay the same.
 WatchRule: TypeAlias = Callable[[Effects], tuple[Hashable, Nanos]]
@@ -101,7 +101,7 @@ class ClusterWatcher:
 
     def __init__(
         self,
-        environment: LiveEnvironment,
+        environment: ApplicationEnvironment,
         observer: EffectObserver,
         client: ScenarioClient,
         facts: ScenarioFacts,

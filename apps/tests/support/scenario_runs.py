@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
+from weaklink.apps.cluster.config import ApplicationConfig, extend_config
+from weaklink.apps.services.building.workload_builder import get_python_declarations
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.sweep.scenario.clients import open_scenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient, ScriptExecution
@@ -35,9 +36,9 @@ class SessionHook:
     effect: str = ""
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        return replace(config, session=self._run, records_steps=True)
+        return extend_config(config, session=self._run, records_steps=True)
 
-    async def _run(self, config: DriverConfig, environment: Any, record: Any) -> None:
+    async def _run(self, config: ApplicationConfig, environment: Any, record: Any) -> None:
         scenario = await open_scenario(self.plan, self.python, config, environment, record)
         try:
             self.effect = json.dumps(await asyncio.wait_for(self.body(scenario), 120))
@@ -51,7 +52,7 @@ def run_session(directory: Path, body: SessionBody, **keys: Any) -> tuple[Any, l
     system = {"services": {"api": {"command": GATE_APP}}, "timeout": "100ms"}
     path.write_text(json.dumps({"system": system, "concurrency": 1, **keys}))
     built = build.build_plan(build.load_plan(path))
-    hook = SessionHook(built.plan, built.python or PythonDeclarations(), body)
+    hook = SessionHook(built.plan, get_python_declarations(built), body)
     run_plan(built, RunOptions(results_dir=directory / "results", hook=hook))
     history = (directory / "results/latest/history.jsonl").read_bytes()
     return json.loads(hook.effect), msgspec.json.Decoder(Op).decode_lines(history)

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -19,6 +18,7 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.outcome import complete_from_exception
 from weaklink.harness.contracts.driver import ClientFactory, DriverConfig, InvokeCommand
 from weaklink.harness.contracts.external_system import (
+    ClientProvider,
     ExternalClient,
     GatewayCancel,
     GatewayObservation,
@@ -58,10 +58,6 @@ from weaklink.harness.drivers.live.network.connections import (
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster, StdioConnection
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op, fail
-
-if TYPE_CHECKING:
-    from weaklink.harness.contracts.application import ClientProvider
-
 
 RECONNECT_TIMEOUT_S = 0.3
 CLOSE_TIMEOUT_S = 2.0  # For a library client to close.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -40,7 +39,6 @@ from weaklink.harness.injection.actions import (
 )
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.application import PollerPort
     from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 
 
@@ -52,7 +50,6 @@ class LiveEnvironment:
     Args:
         on_completion: Called with each operation that a client completes.
         on_observation: Called with each history entry that is not a completion.
-        get_next_index: Returns the index that a session's next history entry will get.
     """
 
     def __init__(
@@ -61,9 +58,7 @@ class LiveEnvironment:
         directory: Path,
         on_completion: Callable[[Op], None],
         on_observation: Callable[[Op], None],
-        get_next_index: Callable[[], int] = int,
     ) -> None:
-        self.get_next_index = get_next_index
         self.options = config.driver_options(LiveOptions)
         self.options.check_port_range(len(all_node_ids(config.system)))
         self.clock = ControllerClock()
@@ -72,13 +67,7 @@ class LiveEnvironment:
         if isinstance(config.system, ExternalSystem):
             self._external_cluster = cast("ExternalCluster", self.cluster)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
-        self.property_poller: PollerPort | None = None
-        self._is_smoke = config.is_smoke
-        self._records_steps = config.records_steps
-        self.trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
-        self._properties = config.properties
         self._on_observation = on_observation
-        self._application = config.application
         self._supports = config.system.supports
 
     async def open(self) -> None:
@@ -91,6 +80,7 @@ class LiveEnvironment:
             raise
         if self._external_cluster:
             await self._connect_external(self._external_cluster)
+            self.cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
         elif isinstance(self.cluster, StdioCluster):
             self.clients.connect_stdio(self.cluster)
         else:
@@ -102,43 +92,8 @@ class LiveEnvironment:
             )
 
     async def _connect_external(self, cluster: ExternalCluster) -> None:
-        """Connect the clients to external programs, and create the poller of any properties."""
-        provider = self._application.clients if self._application else cluster.system
-        with self.trace_requests() if self._is_smoke else nullcontext():
-            await self.clients.connect_external(provider, cluster.network.routes[CLIENTS])
-        cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
-        if self._application and self._properties:
-            from weaklink.apps.cluster.application import ApplicationCluster
-            from weaklink.apps.intercept.relay_interception import RelayInterception
-
-            assert isinstance(cluster, ApplicationCluster)
-            self.property_poller = self._application.create_poller(
-                self._properties,
-                cluster.network.direct_addresses,
-                self.clock,
-                self._on_observation,
-                cluster.stubs.calls,
-            )
-            network = cluster.network
-            if self._records_steps and isinstance(network.interception, RelayInterception):
-                network.interception.ignore_queries(self.property_poller.is_query_running)
-
-    def trace_requests(self) -> AbstractContextManager[None]:
-        """Return a context in which the clients describe their requests in `trace`."""
-        from weaklink.harness.base.request_trace import collect_trace
-
-        return collect_trace(self.trace)
-
-    async def query_baselines(self) -> None:
-        """Run the properties' queries once before the workload, to get starting values.
-
-        The start of the run is moved forward by the time taken, so these queries do not count
-        against the time limit.
-        """
-        if self.property_poller:
-            started = time.monotonic_ns()
-            await self.property_poller.query_baselines()
-            self.cluster.origin += time.monotonic_ns() - started
+        """Connect the clients to external programs."""
+        await self.clients.connect_external(cluster.system, cluster.network.routes[CLIENTS])
 
     def start_clock(self, origin: Nanos) -> None:
         """Start the run's clock at the monotonic time `origin`."""
@@ -149,11 +104,12 @@ class LiveEnvironment:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""
         if isinstance(self.cluster, StateMachineCluster):
             self.cluster.save_capture_manifest(self.clock)
-        self.clients.close()
-        if self.property_poller:
-            self.property_poller.close()
+        self._close_clients()
         await await_shielded(self.clients.wait_closed())
         await await_shielded(self.cluster.close())
+
+    def _close_clients(self) -> None:
+        self.clients.close()
 
     async def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Apply actions concurrently, skipping inapplicable ones, and return their results."""

@@ -14,8 +14,6 @@ from concurrent.futures import CancelledError, Future, wait
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import replace
-
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -39,14 +37,11 @@ from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
-from weaklink.harness.history.op import TRACE_F, Op, observation
+from weaklink.harness.history.op import Op
 from weaklink.harness.injection.chain_guard import make_data_guard
 from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
-_STATUS_INTERVAL_S = 0.25
-_SESSION_STATUS_INTERVAL_S = 1.25  # A session mostly waits. This is below STALL_THRESHOLD.
-_SESSION_CLEANUP_TIMEOUT_S = 10.0
 # The controller needs at least this many open files.
 BASE_OPEN_FILES = 30
 OPEN_FILES_PER_NODE = 2
@@ -83,12 +78,21 @@ class LiveDriver:
         )
         with ensure_run_directory(config.directory) as directory, temporary_event_loop() as loop:
             is_sandboxed = select_cluster_class(config).is_sandboxed
-            run = _LiveRun(config, interpreter, on_status, directory)
+            run = self._select_run_class(config)(config, interpreter, on_status, directory)
             return _run_in_thread(loop, run, None if is_sandboxed else directory)
 
+    def _select_run_class(self, config: DriverConfig) -> type[LiveRun]:
+        return LiveRun
 
-class _LiveRun:
-    """The state of one run. It is used only from the event loop."""
+
+class LiveRun:
+    """The state of one run. It is used only from the event loop.
+
+    The interpreter directs the run. A subclass can put something else in its place, by overriding
+    `_start_workload`, and completing `_finished` when its work is done.
+    """
+
+    _status_interval_s = 0.25
 
     def __init__(
         self,
@@ -103,7 +107,6 @@ class _LiveRun:
         self._directory = directory
         self._commands: deque[DriverCommand] = deque()
         self._is_executing = False
-        self._observation_count = 0  # With a session, the history has no other events.
         self._injections: set[asyncio.Task[None]] = set()
 
     async def execute(self) -> DriverResult:
@@ -112,13 +115,7 @@ class _LiveRun:
         started = time.monotonic()
         self._finished: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)
-        self._environment = environment = LiveEnvironment(
-            self._config,
-            self._directory,
-            self._on_completion,
-            self._on_observation,
-            lambda: self._observation_count,
-        )
+        self._environment = environment = self._create_environment()
         self._clock = environment.clock
         self._cluster = environment.cluster
         options = environment.options
@@ -128,10 +125,9 @@ class _LiveRun:
         try:
             await environment.open()
             startup_s = time.monotonic() - started
-            await asyncio.sleep(options.warmup / SECOND)
-            await environment.query_baselines()
+            await self._warm_up()
             environment.start_clock(cluster.origin + options.warmup)
-            await self._run_with_properties()
+            await self._run_until_stop()
             missed_time = self._clock.missed_time()
             await asyncio.sleep(options.cooldown / SECOND)
             await cluster.wait_until_stable()
@@ -152,13 +148,21 @@ class _LiveRun:
                 gaps=cluster.find_gaps(),
             )
         finally:
-            self._record_trace()  # The requests that led to an error.
-            self._wake_timers.close()
-            for task in self._injections:
-                task.cancel()
-            if self._config.session and self._injections:  # It has processes to stop.
-                await asyncio.wait(self._injections, timeout=_SESSION_CLEANUP_TIMEOUT_S)
+            await self._cancel_work()
             await self._close(earlier_error=sys.exception())
+
+    def _create_environment(self) -> LiveEnvironment:
+        return LiveEnvironment(
+            self._config, self._directory, self._on_completion, self._on_observation
+        )
+
+    async def _warm_up(self) -> None:
+        await asyncio.sleep(self._environment.options.warmup / SECOND)
+
+    async def _cancel_work(self) -> None:
+        self._wake_timers.close()
+        for task in self._injections:
+            task.cancel()
 
     def _create_nemesis_executor(self) -> NemesisExecutor:
         config = self._config
@@ -187,51 +191,25 @@ class _LiveRun:
                     code=ErrorCode.CLEANUP_TIMEOUT,
                 ) from None
 
-    async def _run_with_properties(self) -> None:
-        """Run the test while polling `always` properties, then poll `eventually` properties."""
-        poller = self._environment.property_poller
-        if self._config.session:
-            await self._run_until_stop()
-        elif self._config.is_smoke:
-            with self._environment.trace_requests():
-                await self._run_until_stop()
-                if poller:
-                    await poller.evaluate_each_once()
-        elif poller is None:
-            await self._run_until_stop()
-        else:
-            await poller.poll_during(self._run_until_stop)
-
     async def _run_until_stop(self) -> None:
         """Run the workload and the faults until they end, and report progress periodically."""
         self._cluster.roles.start_reporting(self._on_observation)
         self._cluster.watch_triggers()
-        if self._config.session:
-            self._spawn_injection(self._run_session())
-        else:
-            self._execute_commands(self._interpreter.start(self._clock.now()))
+        self._start_workload()
         while not self._finished.done():
             self._report_status()
             self._cluster.stalled_time = self._clock.stalled_time
             await asyncio.wait(
                 [self._finished, self._cluster.failed],
-                timeout=_SESSION_STATUS_INTERVAL_S if self._config.session else _STATUS_INTERVAL_S,
+                timeout=self._status_interval_s,
                 return_when=asyncio.FIRST_COMPLETED,
             )
             if self._cluster.failed.done():
                 self._cluster.failed.result()
         self._finished.result()
 
-    async def _run_session(self) -> None:
-        def record(op: Op) -> None:
-            if poller := self._environment.property_poller:
-                poller.on_operation(replace(op, time=self._clock.now()))
-            self._on_observation(op)
-
-        assert self._config.session is not None
-        await self._config.session(self._config, self._environment, record)
-        if not self._finished.done():
-            self._finished.set_result(None)
+    def _start_workload(self) -> None:
+        self._execute_commands(self._interpreter.start(self._clock.now()))
 
     def _report_status(self) -> None:
         cluster = self._cluster
@@ -254,8 +232,6 @@ class _LiveRun:
 
     def _execute_command(self, command: DriverCommand) -> None:
         """Invoke an operation, set the wake-up timer, start a fault, or finish the run."""
-        if self._environment.property_poller and isinstance(command, InvokeCommand | InjectCommand):
-            self._environment.property_poller.on_operation(command.op)
         if isinstance(command, InvokeCommand):
             self._environment.clients.invoke(command)
         elif isinstance(command, WakeCommand):
@@ -267,23 +243,14 @@ class _LiveRun:
 
     def _on_completion(self, op: Op) -> None:
         """Report a completed operation to the generator interpreter, and execute its commands."""
-        self._record_trace()
-        now = self._clock.now()
-        if self._environment.property_poller:
-            self._environment.property_poller.on_operation(replace(op, time=now))
+        self._report_completion(op, self._clock.now())
+
+    def _report_completion(self, op: Op, now: Nanos) -> None:
         self._execute_commands(self._interpreter.on_completion(op, now))
 
     def _on_observation(self, op: Op) -> None:
         """Report an event, such as a new leader, to the interpreter, and execute its commands."""
-        self._record_trace()
-        if op.f != "state":  # State reports are not recorded in the history.
-            self._observation_count += 1
         self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
-
-    def _record_trace(self) -> None:
-        while self._environment.trace:
-            event = observation(TRACE_F, self._environment.trace.pop(0))
-            self._interpreter.on_observation(event, self._clock.now())
 
     def _on_wake(self, _: str, now: Nanos) -> None:
         self._execute_commands(self._interpreter.on_wake(now))
@@ -327,7 +294,7 @@ class _LiveRun:
 
 
 def _run_in_thread(
-    loop: asyncio.AbstractEventLoop, run: _LiveRun, isolated_dir: Path | None
+    loop: asyncio.AbstractEventLoop, run: LiveRun, isolated_dir: Path | None
 ) -> DriverResult:
     """Execute a run in a new thread, until it finishes or a stop signal arrives.
 

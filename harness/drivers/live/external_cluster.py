@@ -246,7 +246,7 @@ class ExternalCluster(LiveCluster):
             for stage in system.startup_stages()
             for name in stage
         }
-        return {*directories, self._config.command_directory} - {""}
+        return directories - {""}
 
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from weaklink.apps.plan_sections import get_session, has_command, has_user_class
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
@@ -12,110 +15,127 @@ from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.contracts.checker import Checker, OnlineChecker
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE
+from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
-from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
+from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
 
+if TYPE_CHECKING:
+    from weaklink.checker.run.evidence import DeclaredOperation
 
-def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Checker]:
-    """Return the standard checkers and those of the plan's workload and properties, by name.
 
-    `reports_state` says whether nodes report their final state, which the convergence check needs.
+class CheckerBuilder:
+    """Constructs the checkers of one run.
+
+    Args:
+        built: The plan and its components.
+        reports_state: Whether nodes report their final state, which the convergence check needs.
     """
-    plan = built.plan
-    checkers = _build_workload_checkers(built)
-    if reports_state:
-        checkers["convergence"] = ConvergenceChecker(built.nodes)
-    checkers |= _build_application_checkers(built)
-    checkers["faults-applied"] = FaultsAppliedChecker(
-        [fault_kind(fault.name) for fault in plan.nemesis],
-        required=plan.thresholds.all_faults_applied,
-        requires_overlap=True,
-        nodes=built.nodes,
-    )
-    if "availability" not in checkers:  # A workload may bring a different one.
-        checkers["availability"] = _build_availability_checker(built)
 
-    names = plan.checkers if has_command(plan) else ("stats", *plan.checkers)
-    for name in names:
-        if is_import_path(name):
-            checkers[short_name(name)] = built.custom_checkers[name]
-        else:
-            checkers.setdefault(name, import_object(REGISTRY[name])())
+    def __init__(self, built: CheckablePlan, *, reports_state: bool) -> None:
+        self._built = built
+        self._plan = built.plan
+        self._reports_state = reports_state
+        self._allows_outage = any(fault.needs.allows_outage for fault in built.faults)
 
-    if session := get_session(plan):
-        from weaklink.apps.sweep.effects.checker import EffectChecker
-
-        del checkers["availability"]  # Probes take its place.
-        if not session.applies_checks:
-            checkers.clear()
-        checkers["faults-applied"] = FaultsAppliedChecker(["step"], required=False)
-        checkers[EffectChecker.name] = EffectChecker(session, plan.recovery_time)
-    return checkers
-
-
-def _build_workload_checkers(built: CheckablePlan) -> dict[str, Checker]:
-    """Return the workload's checkers, wrapped so that too few operations give no valid verdict."""
-    plan = built.plan
-    workload = built.workload
-    if not workload.checkers and not get_session(plan):
-        from weaklink.apps.services.building.checkers import build_evidence_checker
-
-        return {EVIDENCE_CHECK: build_evidence_checker(built)}
-
-    restores_backups = any(fault.name == "restore" for fault in plan.nemesis)
-    reads_at_end = workload.final_generator is not None and not workload.supports_op_list
-    checkers: dict[str, Checker] = {}
-    for name, checker in workload.checkers.items():
-        if restores_backups:
-            checker = RestoreAwareChecker(checker, last_branch_only=reads_at_end)
-        checkers[name] = ThresholdChecker(
-            checker, plan.thresholds, built.operation_names, built.nodes
+    def build(self) -> dict[str, Checker]:
+        """Return the checkers by name, in the order in which they are reported."""
+        plan = self._plan
+        checkers = self._build_workload_checkers() | self._build_data_checkers()
+        checkers["faults-applied"] = FaultsAppliedChecker(
+            [fault_kind(fault.name) for fault in plan.nemesis],
+            required=plan.thresholds.all_faults_applied,
+            requires_overlap=True,
+            nodes=self._built.nodes,
         )
-    return checkers
+        if "availability" not in checkers:  # A workload may bring a different one.
+            checkers["availability"] = self._build_availability_checker()
+        self._add_named_checkers(checkers, ("stats", *plan.checkers))
+        return checkers
 
+    def _build_workload_checkers(self) -> dict[str, Checker]:
+        """Return the workload's checkers, wrapped so that too few operations cannot pass."""
+        built = self._built
+        workload = built.workload
+        if not workload.checkers:
+            return {EVIDENCE_CHECK: self._build_evidence_checker()}
 
-def _build_application_checkers(built: CheckablePlan) -> dict[str, Checker]:
-    """Return the checkers that only programs and databases can need."""
-    plan = built.plan
-    corrupts_files = any(fault.name == CORRUPT_FILE for fault in plan.nemesis)
-    if not (corrupts_files or plan.has_opaque_operations or built.properties):
-        return {}
-    from weaklink.apps.services.building import checkers as application
+        rolls_back_writes = any(fault.needs.rolls_back_writes for fault in built.faults)
+        reads_at_end = workload.final_generator is not None and not workload.supports_op_list
+        checkers: dict[str, Checker] = {}
+        for name, checker in workload.checkers.items():
+            if rolls_back_writes:
+                checker = RestoreAwareChecker(checker, last_branch_only=reads_at_end)
+            checkers[name] = ThresholdChecker(
+                checker, self._plan.thresholds, built.operation_names, built.nodes
+            )
+        return checkers
 
-    checkers = {}
-    if corrupts_files:
-        checkers["corruption"] = application.build_corruption_checker(built)
-    if plan.has_opaque_operations:
-        checkers["operation-assertions"] = application.build_assertion_checker(
-            built, allows_outage=_allows_outage(plan)
+    def _build_evidence_checker(self) -> Checker:
+        """Construct the check that a workload without checkers did enough to test anything."""
+        from weaklink.checker.run.evidence import EvidenceChecker
+
+        return EvidenceChecker(
+            self._describe_operations(),
+            self._plan.thresholds,
+            self._built.nodes,
+            has_checks=names_any_check(self._plan),
         )
-    return checkers | application.build_property_checkers(built)
+
+    def _build_data_checkers(self) -> dict[str, Checker]:
+        """Return the checkers of the system's data that do not come from the workload."""
+        checkers: dict[str, Checker] = {}
+        if self._reports_state:
+            checkers["convergence"] = ConvergenceChecker(self._built.nodes)
+        if any(fault.needs.damages_files for fault in self._built.faults):
+            from weaklink.checker.run.corruption import CorruptionChecker
+
+            operations = self._describe_operations()
+            reads = {name for name, operation in operations.items() if operation.is_read}
+            checkers["corruption"] = CorruptionChecker(lambda op: is_read(op, reads))
+        return checkers
+
+    def _build_availability_checker(self) -> Checker:
+        return self._prepare_availability_checker()(may_end_early=self._plan.ops is not None)
+
+    def _prepare_availability_checker(self) -> partial[AvailabilityChecker]:
+        """Return the constructor, with the arguments that do not depend on the workload."""
+        plan = self._plan
+        must_recover = not (self._built.may_destroy_data or self._allows_outage)
+        return partial(
+            AvailabilityChecker,
+            max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
+            recovery_time=plan.final_read_delay if must_recover else None,
+            placement=ClientPlacement(self._built.nodes, plan.concurrency),
+            allow_late_recovery=plan.recovery_time is None,
+        )
+
+    def _add_named_checkers(self, checkers: dict[str, Checker], names: Sequence[str]) -> None:
+        for name in names:
+            if is_import_path(name):
+                checkers[short_name(name)] = self._built.custom_checkers[name]
+            else:
+                checkers.setdefault(name, import_object(REGISTRY[name])())
+
+    def _describe_operations(self) -> dict[str, DeclaredOperation]:
+        return self._built.workload_builder.describe_operations(self._built.operation_names)
 
 
-def _build_availability_checker(built: CheckablePlan) -> Checker:
-    plan = built.plan
-    must_recover = not (built.may_destroy_data or _allows_outage(plan))
-    return AvailabilityChecker(
-        max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
-        recovery_time=plan.final_read_delay if must_recover else None,
-        placement=ClientPlacement(built.nodes, plan.concurrency),
-        allow_late_recovery=plan.recovery_time is None,
-        has_lasting_faults=has_lasting_faults(plan),
-        may_end_early=plan.ops is not None and not plan.has_opaque_operations,
-        has_custom_operations=plan.has_opaque_operations,
-        is_python=has_user_class(plan),
-    )
+def names_any_check(plan: Plan) -> bool:
+    """Return whether a plan asks for another check that could find a violation.
 
-
-def _allows_outage(plan: Plan) -> bool:
-    return any(
-        fault.name == CORRUPT_FILE and fault.options.get("allow_outage") for fault in plan.nemesis
+    That can be a checker, a forbidden log pattern, `max_outage`, or an expected `invalid` verdict.
+    """
+    logs = log_rules(plan)
+    return bool(
+        set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
+        or any(rules.forbid for rules in (logs, *logs.services.values()))
+        or plan.max_outage is not None
+        or Verdict.INVALID in plan.expect.values()
     )
 
 

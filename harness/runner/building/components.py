@@ -13,12 +13,11 @@ from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
 from inspect import Parameter, signature
-from typing import TYPE_CHECKING, Any, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from weaklink.apps.plan_sections import has_user_class
 from weaklink.harness.base.errors import UserError, format_user_code_location, suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
@@ -38,14 +37,8 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import (
-    StateMachineSystem,
-    System,
-    is_import_path,
-    is_plugin,
-    node_names,
-)
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.contracts.system import StateMachineSystem, System, is_import_path, is_plugin
+from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import override_settings
@@ -55,18 +48,10 @@ from weaklink.harness.runner.building.seeded_bugs import (
     select_bug,
     system_bugs,
 )
-from weaklink.harness.runner.building.system_config import (
-    effective_name,
-    effective_system,
-    effective_traits,
-)
+from weaklink.harness.runner.building.system_config import effective_name, effective_system
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
 
 if TYPE_CHECKING:
-    from weaklink.apps.services.properties.python_declarations import PythonOperation
-    from weaklink.apps.services.workload.users.runtime import UserCode
-    from weaklink.harness.client.services import MultiServiceSystem
-    from weaklink.harness.contracts.application import ApplicationPort
     from weaklink.nemesis.package import NemesisPackage
 
 
@@ -165,24 +150,19 @@ def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
     `is_trusted` allows user code that is not marked with `@plugin`. Node processes set it, because
     the controller has already checked the spec.
     """
-    return bind_workload(create_system(spec, is_trusted=is_trusted), spec)
-
-
-def bind_workload(system: System, spec: SystemSpec) -> System:
-    """Select the service that the workload's clients use, if there are any. Return `system`."""
-    if _is_multi_service(system):
-        from weaklink.apps.services.workload.assembly import select_client_service
-
-        select_client_service(system, spec.workload_options)
+    system = create_system(spec, is_trusted=is_trusted)
+    assign_clients(system, spec.workload_options)
     return system
 
 
-def _is_multi_service(system: System) -> TypeGuard[MultiServiceSystem]:
+def assign_clients(system: System, workload_options: Mapping[str, Any]) -> None:
+    """Select the service that a workload's clients use, if the system has services."""
     if not isinstance(system, ExternalSystem):
-        return False
+        return
     from weaklink.harness.client.services import MultiServiceSystem
 
-    return isinstance(system, MultiServiceSystem)
+    if isinstance(system, MultiServiceSystem):
+        system.assign_clients(str(workload_options.get("service") or ""))
 
 
 def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
@@ -247,8 +227,6 @@ def system_spec(
             )
         }
     workload_options = plan.workload.options if get_system_traits(system.name).has_services else {}
-    if has_user_class(plan):
-        workload_options = {**workload_options, "name": plan.workload.name}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
 
 
@@ -270,16 +248,20 @@ def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
     }
 
 
-def build_upgraded_system(spec: SystemSpec, node: NodeId, changes: Mapping[str, Any]) -> System:
+def build_upgraded_system(
+    build: Callable[[SystemSpec], System],
+    spec: SystemSpec,
+    node: NodeId,
+    changes: Mapping[str, Any],
+) -> System:
     """Construct the system that `node` runs after an upgrade fault changes its options.
 
-    In a system with several services, `changes` apply only to the service of `node`.
+    In a system with several services, `changes` apply only to the service of `node`. `build` is
+    the function that constructed the original system from `spec`.
     """
-    service = next(
-        (name for name, nodes in build_system(spec).services.items() if node in nodes), ""
-    )
+    service = next((name for name, nodes in build(spec).services.items() if node in nodes), "")
     if not service:
-        return build_system(replace(spec, options=_merge_options(spec.options, changes)))
+        return build(replace(spec, options=_merge_options(spec.options, changes)))
     services = spec.options["services"]
     current = services[service]
     current = {current: {}} if isinstance(current, str) else current  # A database by name alone.
@@ -291,7 +273,7 @@ def build_upgraded_system(spec: SystemSpec, node: NodeId, changes: Mapping[str, 
         prefix += databases
     options = {**spec.options, "services": {**services, service: _merge_options(current, changes)}}
     try:
-        return build_system(replace(spec, options=options))
+        return build(replace(spec, options=options))
     except OptionErrors as error:  # Make the paths relative to `to`.
         raise OptionErrors(
             OptionError(inner.path[len(prefix) :], inner.message, inner.code)
@@ -317,15 +299,11 @@ def workload_factories(system_name: str) -> LazyRegistry[Callable[..., Workload]
     return workloads.WORKLOADS_BY_SYSTEM.get(system_name, workloads.REGISTRY)
 
 
-def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
+def create_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
     """Construct the plan's workload, including the seeded bug that its `bug` option names.
 
-    `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
+    `nodes` are the nodes that clients send requests to.
     """
-    if has_user_class(plan):
-        from weaklink.apps.services.building.python_code import import_operations
-
-        return build_python_workload(plan, import_operations(plan))
     name = plan.workload.name
     options = plan.workload.options
     factories = workload_factories(effective_name(plan))
@@ -333,7 +311,6 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
         raise _unknown_name_error("workload", name, factories)
     factory = import_plugin(name) if is_import_path(name) else factories[name]
     arguments = _factory_arguments(factory, options, ("nodes", "rng"))
-    nodes = nodes or client_nodes(plan)
     with _factory_errors(name):
         workload = factory(nodes=nodes, rng=random_stream(plan.seed, "workload"), **arguments)
     if not isinstance(workload, Workload):
@@ -341,35 +318,6 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     if not is_import_path(name) and options.get("bug") is not None:  # Only recipes declare it.
         return inject_workload_bug(workload, name, options["bug"])
     return workload
-
-
-def build_python_workload(plan: Plan, operations: Sequence[PythonOperation]) -> Workload:
-    """Construct the workload that invokes the `operations` of the plan's `User` class."""
-    from weaklink.apps.services.workload.generator import build_sampled_workload
-
-    convert_options(WorkloadOptions, plan.workload.options)
-    templates = {operation.name: operation for operation in operations}
-    return build_sampled_workload(templates, random_stream(plan.seed, "workload"))
-
-
-def build_application(plan: Plan, system: System, code: UserCode | None) -> ApplicationPort | None:
-    """Construct the workload's clients and queries, or return None if `system` has no services."""
-    if not _is_multi_service(system):
-        return None
-    from weaklink.apps.services.workload.assembly import ApplicationWorkload
-
-    return ApplicationWorkload(system, plan.workload.options, code)
-
-
-def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
-    """Return the IDs of the nodes that clients send requests to.
-
-    In a system with several services, these are the nodes of the service that the workload uses.
-    """
-    traits = effective_traits(plan)
-    if traits.has_services:
-        return build_system(system_spec(plan)).nodes
-    return node_names(plan.nodes, first=traits.first_node_number)
 
 
 def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> NemesisPackage:

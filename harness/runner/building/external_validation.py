@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Protocol, runtime_checkable
 
 from weaklink.apps.intercept.steps import DISK
-from weaklink.apps.plan_sections import has_command, tracks_steps
+from weaklink.apps.plan_sections import tracks_steps
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
@@ -32,9 +32,6 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
     """Yield an error for each driver or fault that an external program or database cannot use."""
     if isinstance(system, SupportsDriverCheck):
         yield from system.check_driver(plan)
-    elif has_command(plan) and plan.driver.deterministic:
-        message = "a command cannot be simulated: use `driver: live`, which is its default"
-        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     elif plan.driver.deterministic and (message := _explain_no_simulation(plan, system)):
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
 

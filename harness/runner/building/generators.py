@@ -2,38 +2,54 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import chain, count
 from typing import Any
 
-from weaklink.apps.plan_sections import tracks_steps
+from msgspec import Struct
+
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
 from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.read_ops import find_custom_read_ops, is_read
+from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.client.served import classify_operation, is_served
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.recovery import extensible_time_limit
 from weaklink.harness.generator.work_limits import until_event_limit, until_outage
+from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
-from weaklink.harness.runner.building.lasting_faults import (
-    awaits_late_recovery,
-    has_connection_errors,
-)
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.nemesis.package import NemesisPackage
+from weaklink.nemesis.package import compose_packages
 
 # How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
 SERVICE_TIMEOUT = 30 * SECOND
 
 
-def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChecker | None) -> Any:
+class ClientPolicy(Struct, frozen=True):
+    """How clients wait for the system at the start and at the end of a run.
+
+    Attributes:
+        recovery_timeout: How long they wait for a recovery if the plan has no `recovery_time`.
+        sample_depth: How many requests must be served to show a recovery.
+        awaits_startup: Whether faults may wait until the system has served a request.
+        outlasts_failures: Whether a run without faults continues while its last requests fail.
+        is_read: Returns whether an operation is one for a pinned reader.
+    """
+
+    recovery_timeout: Nanos = SERVICE_TIMEOUT
+    sample_depth: SampleDepth = SampleDepth.NODES
+    awaits_startup: bool = True
+    outlasts_failures: bool = True
+    is_read: Callable[[Op], bool] = is_read
+
+
+def build_generator(built: BuiltPlan, online: OnlineChecker | None, policy: ClientPolicy) -> Any:
     """Build the generator that schedules all operations and faults of a run.
 
     Clients and faults run until the time limit. Then all faults are healed, and the final reads
@@ -46,16 +62,12 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     are abandoned if the system serves none of them.
     """
     plan = built.plan
+    faults = compose_packages(built.faults)
     recovery_limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
     # This timeout is reached only if the system does not recover.
-    timeout = (
-        SERVICE_TIMEOUT if plan.recovery_time is None else recovery_limit + 2 * MIN_RECOVERY_TIME
-    )
-    if plan.recovery_time is None and awaits_late_recovery(plan):
-        if plan.driver.deterministic:
-            timeout += SIMULATED_MAX_DELAY
-        else:
-            timeout = LIVE_LASTING_FAULT_WATCH
+    timeout = policy.recovery_timeout
+    if plan.recovery_time is not None:
+        timeout = recovery_limit + 2 * MIN_RECOVERY_TIME
 
     ops, final_reads = _client_generators(plan, built.workload, timeout)
     max_events = get_max_events(plan, built.system)
@@ -80,11 +92,10 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         # A fault during the first election would make it look like an outage that the fault caused.
         needs_started_system = runs_processes or plan.max_outage is not None
         # Listed operations have fixed times, so the faults between them must keep theirs.
-        # A step may be reached before the first response.
-        awaits_startup = needs_started_system and plan.ops is None and not tracks_steps(plan)
+        awaits_startup = needs_started_system and plan.ops is None and policy.awaits_startup
         # Simulated runs must stay short, and their final reads examine the nodes and keys.
         is_brief = not runs_processes and final_reads is not None
-        depth = SampleDepth.OPERATIONS if is_brief else _choose_sample_depth(plan)
+        depth = SampleDepth.OPERATIONS if is_brief else policy.sample_depth
         main = gen.until_recovered(
             stoppable(ops),
             nemesis,
@@ -94,8 +105,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
         )
         healing = []
-    elif runs_processes and plan.ops is None and not plan.has_opaque_operations:
-        # Without a fault, nothing excuses the errors of custom operations, so they need no wait.
+    elif runs_processes and plan.ops is None and policy.outlasts_failures:
         extensible = extensible_time_limit(
             plan.time_limit,
             recovery_limit + MIN_RECOVERY_TIME,
@@ -112,31 +122,18 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         healing = [gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)]
 
     if plan.pinned_clients:
-        main = _pin_clients(built, main)
+        main = _pin_clients(built, main, policy.is_read)
     return gen.concat(main, *healing, gen.phases(*map(stoppable, final)))
 
 
-def _pin_clients(built: BuiltPlan, main: Any) -> Any:
+def _pin_clients(built: BuiltPlan, main: Any, is_read_op: Callable[[Op], bool]) -> Any:
     """Make the last clients of the generator `main` the plan's pinned readers and writers."""
     plan = built.plan
     first_writer = plan.concurrency - plan.pinned_clients.writers
     first_reader = first_writer - plan.pinned_clients.readers
-    reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
-    if built.python:
-        reads |= {operation.name for operation in built.python.operations if operation.read_only}
-    is_read_op = (lambda op: op.f in reads) if plan.has_opaque_operations else is_read
     readers = range(first_reader, first_writer)
     writers = range(first_writer, plan.concurrency)
     return gen.with_pinned_clients(main, readers, writers, built.nodes, is_read_op)
-
-
-def _choose_sample_depth(plan: Plan) -> SampleDepth:
-    if not plan.has_opaque_operations:
-        return SampleDepth.NODES
-    if has_connection_errors(plan):  # A pool may use a broken connection only now and then.
-        return SampleDepth.AFTER_LIMIT
-    # The many cases of a sweep must stay short unless something is suspicious.
-    return SampleDepth.SUSPECTS if tracks_steps(plan) else SampleDepth.FULL
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:

@@ -7,32 +7,29 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.apps.plan_sections import defines_operations_or_properties
-from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
+from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.env_files import check_program_files
+from weaklink.harness.plan.parser import ParsedPlan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
 from weaklink.harness.runner.building.fault_limits import may_destroy_data
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan, try_build
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.system_config import locate_errors, log_rules
+from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, try_build
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_representative_nodes
 from weaklink.systems import get_system_traits
-
-if TYPE_CHECKING:
-    from weaklink.apps.services.properties.python_declarations import PythonDeclarations
-    from weaklink.apps.services.properties.syntax import Property
-    from weaklink.harness.contracts.application import ApplicationPort
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -42,8 +39,8 @@ class CheckablePlan(Struct, frozen=True):
         plan: The plan.
         workload: Its workload.
         nodes: The nodes that clients send requests to.
-        properties: Its properties.
-        python: The operations and properties that its Python code defines, if it has any.
+        workload_builder: What constructed the workload.
+        faults: Its faults, except user code that may not be imported.
         custom_checkers: The user-defined checkers, by their "module:factory" reference.
         may_destroy_data: Whether the faults may destroy more data than the system tolerates.
     """
@@ -51,8 +48,8 @@ class CheckablePlan(Struct, frozen=True):
     plan: Plan
     workload: Workload
     nodes: tuple[NodeId, ...]
-    properties: Sequence[Property]
-    python: PythonDeclarations | None
+    workload_builder: WorkloadBuilder
+    faults: Sequence[NemesisPackage]
     custom_checkers: Mapping[str, Checker]
     may_destroy_data: bool
 
@@ -67,8 +64,6 @@ class BuiltPlan(CheckablePlan, frozen=True):
 
     spec: SystemSpec
     system: System
-    faults: Sequence[NemesisPackage]
-    application: ApplicationPort | None
 
 
 def as_plan(runnable: Plan | BuiltPlan) -> Plan:
@@ -86,23 +81,38 @@ class PlanBuilder:
         self._resolved = resolved
         self._errors: list[OptionError] = []
         self._faults: list[NemesisPackage] = []
-        self._properties: Sequence[Property] = ()
         self._checkers: dict[str, Checker] = {}
         self._build()
         self.errors = locate_errors(plan, self._errors)
 
-    def to_checkable_plan(self) -> CheckablePlan:
-        """Return the plan with the workload, properties and checkers needed to check a history.
+    @classmethod
+    def from_parsed(cls, parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
+        """Validate a parsed plan and the files that it names, and return its builder.
 
-        The plan must be valid, and its workload must have been constructed.
+        Raises:
+            PlanError: With every problem, each at the line that the user wrote.
         """
-        assert not self.errors and self._workload is not None
+        plan = parsed.plan or parsed.require_valid()
+        builder = cls(ResolvedPlan(plan, imports_plugins=imports_plugins))
+        file_errors, file_issues = check_program_files(plan)
+        parsed.issues.extend(file_issues)
+        parsed.require_valid([*builder.errors, *file_errors])
+        return builder
+
+    def to_checkable_plan(self) -> CheckablePlan:
+        """Return the plan with the components that are needed to check a history.
+
+        Raises:
+            PlanError: If the plan is invalid.
+        """
+        raise_plan_errors(self.plan, self.errors)
+        assert self._workload is not None
         return CheckablePlan(
             self.plan,
             self._workload,
             self._resolved.nodes,
-            self._properties,
-            self._resolved.python,
+            self._resolved.workload_builder,
+            self._faults,
             self._checkers,
             may_destroy_data(self.plan, self.system),
         )
@@ -110,17 +120,17 @@ class PlanBuilder:
     def to_built_plan(self) -> BuiltPlan:
         """Return the plan with its constructed system, workload and faults, ready to run.
 
-        The plan must be valid, and must have been resolved with `imports_plugins`.
+        The plan must have been resolved with `imports_plugins`.
+
+        Raises:
+            PlanError: If the plan is invalid.
         """
+        checkable = self.to_checkable_plan()
         assert self._resolved.imports_plugins and self.system is not None
         return BuiltPlan(
-            **asdict(self.to_checkable_plan()),
+            **asdict(checkable),
             spec=self._resolved.spec,
             system=self.system,
-            faults=self._faults,
-            application=components.build_application(
-                self.plan, self.system, self._resolved.user_code
-            ),
         )
 
     def _build(self) -> None:
@@ -131,10 +141,8 @@ class PlanBuilder:
         if self._workload:
             self._errors += validation.check_workload(plan, self._workload, self.system)
         self._build_faults(self._resolved.unbound_system)
-        if defines_operations_or_properties(plan) or self._resolved.python:
-            from weaklink.apps.services.building.properties import build_properties
-
-            self._properties = build_properties(self._resolved, self._errors)
+        workload_builder = self._resolved.workload_builder
+        declared = workload_builder.build_checks(self._resolved.unbound_system, self._errors)
         for index, name in enumerate(plan.checkers):
             if is_import_path(name) and self._resolved.imports_plugins:
                 if checker := try_build(
@@ -143,7 +151,7 @@ class PlanBuilder:
                     self._checkers[name] = checker
         self._errors += validation.check_driver(plan, self.system)
         self._errors += validation.check_checkers(
-            plan, self._workload, self.system, [prop.name for prop in self._properties]
+            plan, self._workload, self.system, declared, workload_builder.list_automatic_checks()
         )
 
     def _build_faults(self, system: System | None) -> None:
@@ -164,8 +172,10 @@ class PlanBuilder:
             package = try_build(
                 self._errors, ("nemesis", index), components.build_fault, plan, fault, index, name
             )
-            if package is not None and self.system is not None:
-                self._faults.append(package)
+            if package is None:
+                continue
+            self._faults.append(package)
+            if self.system is not None:
                 self._check_fault(("nemesis", index), fault, package, self.system)
 
     def _check_fault(
@@ -176,8 +186,12 @@ class PlanBuilder:
         errors = list(validation.check_fault(path, fault, package.nemesis, system))
         self._errors += errors
         is_supported = all(error.code is not OptionCode.UNSUPPORTED for error in errors)
-        if is_supported and (upgrade := fault.options.get("to")):
-            build = partial(components.build_upgraded_system, self._resolved.spec)
+        if is_supported and (upgrade := package.needs.new_options):
+            build = partial(
+                components.build_upgraded_system,
+                self._resolved.workload_builder.build_system,
+                self._resolved.spec,
+            )
             for node in find_representative_nodes(fault.options, system):
                 try_build(self._errors, (*path, "to"), build, node, upgrade)
         if not is_driver_installed(select_driver(plan.driver, system)):
@@ -188,3 +202,25 @@ class PlanBuilder:
             names = ", ".join(sorted(action.__name__ for action in missing))
             message = f"the {plan.driver} driver does not support the fault {fault.name} ({names})"
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
+
+
+def find_plan_errors(plan: Plan) -> list[OptionError]:
+    """Return the errors in a plan's system, workload and faults, without importing user code."""
+    return PlanBuilder(ResolvedPlan(plan, imports_plugins=False)).errors
+
+
+def is_runnable(plan: Plan | ResolvedPlan) -> bool:
+    """Return whether a plan is valid, by importing and constructing all its components."""
+    return not PlanBuilder(plan if isinstance(plan, ResolvedPlan) else ResolvedPlan(plan)).errors
+
+
+def raise_plan_errors(plan: Plan, errors: Sequence[OptionError]) -> None:
+    """Raise a PlanError that lists `errors`, unless there are none."""
+    if errors:
+        location = SourceLocation(str(plan.path or plan.name))
+        raise PlanError(
+            [
+                ValidationIssue(location, format_path(error.path), error.message, error.code)
+                for error in errors
+            ]
+        )

@@ -8,24 +8,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink import systems, workloads
-from weaklink.apps.plan_sections import has_command, has_python_code, has_user_class
+from weaklink import systems
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    OptionErrors,
-    OptionPath,
-    format_path,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, format_path
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_service_prefix
@@ -33,12 +27,8 @@ from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variabl
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import effective_system, path_in_plan
+from weaklink.harness.runner.building.workload_builder import WORKLOAD_BUILDERS, try_build
 
-if TYPE_CHECKING:
-    from weaklink.apps.services.properties.python_declarations import PythonDeclarations
-    from weaklink.apps.services.workload.users.runtime import UserCode
-
-T = TypeVar("T")
 _SystemBuilder = Callable[[SystemSpec], System]
 
 # Neither the system nor the workload is constructed from these fields of a plan.
@@ -62,7 +52,7 @@ class ResolvedPlan:
         plan: The plan.
         imports_plugins: Whether to import and construct `module:factory` components. That executes
             code which the plan names. Without it, these components are not validated.
-        recorded: What the plan's Python code declared in a saved run, to use without importing it.
+        history: A saved run of the plan, if the plan is resolved to check that run again.
         system_only: Whether to ignore the workload.
 
     Attributes:
@@ -72,8 +62,7 @@ class ResolvedPlan:
         unbound_system: The system, even if the workload does not fit its services.
         spec: What `valid_system` was constructed from.
         nodes: The nodes that clients send requests to.
-        python: The operations and properties that the plan's Python code defines, or None.
-        user_code: That code, if it was imported.
+        workload_builder: What constructed the workload.
     """
 
     spec: SystemSpec
@@ -83,7 +72,7 @@ class ResolvedPlan:
         plan: Plan,
         *,
         imports_plugins: bool = True,
-        recorded: PythonDeclarations | None = None,
+        history: History | None = None,
         system_only: bool = False,
     ) -> None:
         self.plan = plan
@@ -92,12 +81,13 @@ class ResolvedPlan:
         self.valid_system: System | None = None
         self.valid_workload: Workload | None = None
         self.nodes: tuple[NodeId, ...] = ()
-        self.python = recorded
-        self.user_code: UserCode | None = None
+        self.workload_builder = WORKLOAD_BUILDERS[plan.kind](
+            plan, imports_plugins=imports_plugins, history=history
+        )
         self._resolve_variant = partial(
             ResolvedPlan,
             imports_plugins=imports_plugins,
-            recorded=recorded,
+            history=history,
             system_only=system_only,
         )
         # The plan without the parts that keep its system from being built.
@@ -190,12 +180,7 @@ class ResolvedPlan:
         if self.traits.has_services:
             return self._build_services()
         self.nodes = node_names(self.plan.nodes, first=self.traits.first_node_number)
-        if has_user_class(self.plan) or has_command(self.plan):
-            subject = "a command" if has_command(self.plan) else "a `User` class"
-            message = f"{subject} needs a system that is a program, a database or services"
-            self.errors.append(OptionError(("workload",), message, OptionCode.UNSUPPORTED))
-        if not has_command(self.plan):
-            self._build_workload()
+        self.valid_workload = self.workload_builder.build_workload(self.nodes, self.errors)
         return self._build_system()
 
     def _build_services(self) -> System | None:
@@ -207,39 +192,13 @@ class ResolvedPlan:
         services = self._create_system(components.create_system, None)
         if services:
             self.valid_system = try_build(
-                self.errors, ("workload",), components.bind_workload, services, self.spec
+                self.errors, ("workload",), self.workload_builder.assign_clients, services
             )
         self.nodes = self.valid_system.nodes if self.valid_system else node_names(self.plan.nodes)
-        self.user_code = self._import_python_code()
-        self._build_workload()
+        self.valid_workload = self.workload_builder.build_workload(self.nodes, self.errors)
         if self.valid_system and self.valid_workload and self.valid_workload.system_options:
             self._build_system()
         return services
-
-    def _import_python_code(self) -> UserCode | None:
-        """Import the plan's `User` class and Python properties, if that is allowed."""
-        plan = self.plan
-        if not (self.imports_plugins and has_python_code(plan)):
-            return None
-        from weaklink.apps.services.building.python_code import import_python_code
-
-        imported = try_build(self.errors, (), import_python_code, plan)
-        if imported is None:
-            return None
-        self.python, code = imported
-        return code
-
-    def _build_workload(self) -> None:
-        if has_user_class(self.plan):
-            build_python = components.build_python_workload
-            operations = self.python.operations if self.python else ()
-            workload = try_build(self.errors, ("workload",), build_python, self.plan, operations)
-            self.valid_workload = workload if operations else None
-        elif self.may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
-            build = components.build_workload
-            self.valid_workload = try_build(
-                self.errors, ("workload",), build, self.plan, self.nodes
-            )
 
     def _build_system(self) -> System | None:
         """Construct, store and return the plan's system.
@@ -247,7 +206,9 @@ class ResolvedPlan:
         Return None if it is invalid, or is user code that may not be imported.
         """
         if self.may_build(self.plan.system.name):
-            self.valid_system = self._create_system(components.build_system, self.valid_workload)
+            self.valid_system = self._create_system(
+                self.workload_builder.build_system, self.valid_workload
+            )
         return self.valid_system
 
     def _create_system(self, build: _SystemBuilder, workload: Workload | None) -> System | None:
@@ -329,33 +290,6 @@ class ResolvedPlan:
             if str(error) not in map(str, remaining):
                 return name
         return None
-
-
-def try_build(
-    errors: list[OptionError], path: OptionPath, build: Callable[..., T], *args: Any
-) -> T | None:
-    """Return `build(*args)`, or add its problems to `errors` under `path` and return None."""
-    try:
-        return build(*args)
-    except OptionErrors as error:
-        errors += error.with_path_prefix(*path).errors
-    except WeaklinkError as error:
-        errors.append(OptionError(path, str(error)))
-    return None
-
-
-def _workload_awaits_system(plan: Plan) -> bool:
-    """Return whether validation of the plan's workload must be skipped.
-
-    Some workloads are defined separately for each system. Such a workload cannot be looked up if
-    the plan names an unknown system, for example because of a typo.
-    """
-    system = plan.system.name
-    workload = plan.workload.name
-    if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
-        return False
-    is_specific = any(workload in factories for factories in workloads.WORKLOADS_BY_SYSTEM.values())
-    return is_specific and workload not in workloads.REGISTRY
 
 
 def _without_override(plan: Plan, name: str) -> Plan:

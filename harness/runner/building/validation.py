@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from weaklink.apps.plan_sections import OPERATIONS, ApplicationSection
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.base.suggestions import find_misspelling
@@ -42,6 +41,7 @@ from weaklink.harness.runner.building.system_config import (
     check_single_program,
     runs_as_service,
 )
+from weaklink.harness.runner.building.workload_builder import DeclaredCheck
 from weaklink.systems import get_system_traits
 
 # The checks that a run may perform although neither its plan nor its workload names them.
@@ -185,7 +185,7 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
         yield OptionError(("ops",), message, OptionCode.CONFLICT)
     op_names = workload.workload_operations or workload.required_operations
     nodes = all_node_ids(system) if system else ()
-    is_built_in = not is_import_path(plan.workload.name) and plan.workload.name != OPERATIONS
+    is_built_in = not is_import_path(plan.workload.name)
     for index, op in ops.items():
         if op.f not in op_names:
             hint = suggest_spelling(op.f, op_names)
@@ -459,11 +459,16 @@ def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
 
 
 def check_checkers(
-    plan: Plan, workload: Workload | None, system: System | None, properties: Sequence[str]
+    plan: Plan,
+    workload: Workload | None,
+    system: System | None,
+    declared: Sequence[DeclaredCheck],
+    automatic: Sequence[str],
 ) -> Iterator[OptionError]:
     """Yield an error for each unknown name in a plan's `checkers`, `expect` or `logs.services`.
 
     An expectation for a checker that does not run is an error, because it would always be met.
+    `declared` and `automatic` are the checks that the plan's `WorkloadBuilder` adds.
     """
     from weaklink.checker import REGISTRY
 
@@ -475,9 +480,10 @@ def check_checkers(
             message = f"unknown checker {name!r}: {suggest_spelling(name, set(REGISTRY))}"
             yield OptionError(("checkers", i), message, OptionCode.UNKNOWN_NAME)
 
-    yield from _check_unique_names(plan, workload, properties)
+    yield from _check_unique_names(plan, workload, declared)
 
-    running = _list_running_checks(plan, workload, system, properties)
+    running = _list_running_checks(plan, workload, system)
+    running.update(automatic, (check.name for check in declared))
     for name, verdict in plan.expect.items():
         path = ("expect", name)
         if name not in running and name in REGISTRY:
@@ -495,7 +501,7 @@ def check_checkers(
 
 
 def _check_unique_names(
-    plan: Plan, workload: Workload | None, properties: Sequence[str]
+    plan: Plan, workload: Workload | None, declared: Sequence[DeclaredCheck]
 ) -> Iterator[OptionError]:
     """Yield an error for each of the user's checks that has the name of another check.
 
@@ -508,12 +514,7 @@ def _check_unique_names(
     for index, reference in enumerate(plan.checkers):
         if is_import_path(reference):
             checks.append((("checkers", index), short_name(reference), f"the checker {reference}"))
-    listed_names = [entry.get("name") for entry in plan.get_section(ApplicationSection).properties]
-    for name in properties:
-        path: OptionPath = ("workload",)  # Its module defines the other properties.
-        if name in listed_names:
-            path = ("properties", listed_names.index(name), "name")
-        checks.append((path, name, "a property"))
+    checks += declared
 
     added = {name for name in plan.checkers if not (workload and name in workload.checkers)}
     owners = dict.fromkeys(AUTOMATIC_CHECKS | added, "a built-in check")
@@ -524,9 +525,7 @@ def _check_unique_names(
         owners.setdefault(name, owner)
 
 
-def _list_running_checks(
-    plan: Plan, workload: Workload | None, system: System | None, properties: Sequence[str]
-) -> set[str]:
+def _list_running_checks(plan: Plan, workload: Workload | None, system: System | None) -> set[str]:
     """Return the names of all checks that a run of the plan may perform."""
     from weaklink.checker.run.node_reports import NO_DATA_REASONS
 
@@ -543,9 +542,7 @@ def _list_running_checks(
         *workload_checkers,
     }
     running |= {short_name(name) for name in plan.checkers}
-    running |= {*plan.declared_checks, *properties}
-    if plan.has_opaque_operations:
-        running.add("operation-assertions")
+    running |= plan.declared_checks
     if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
         running.add("corruption")
     if system is None or system.reports_state:

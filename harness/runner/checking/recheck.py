@@ -16,6 +16,7 @@ from weaklink.harness import report
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
+from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
@@ -23,10 +24,16 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.server_settings import DatabaseSettings
+from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.assembler import create_assembler
+from weaklink.harness.runner.building.plan_builder import PlanBuilder, raise_plan_errors
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
 from weaklink.harness.runner.checking.run_checks import checkers_for_partial_run
@@ -109,7 +116,7 @@ def recheck_run(
     run = run._replace(plan=replace(run.plan, accept_gaps=(*run.plan.accept_gaps, *accept_gaps)))
     notes = _early_end_notes(run)
     try:
-        checkers = build.build_recheck_checkers(run.plan, run.history)
+        checkers = build_recheck_checkers(run.plan, run.history)
     except PlanError as error:
         message = f"the checks cannot be repeated: {error.issues[0]}"
         return RecheckedRun(run, {}, {}, (*notes, message))
@@ -244,3 +251,29 @@ def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNot
     """Return the error that ended a saved run (or None), and the run's notes."""
     error = convert(run.results.get("error"), ErrorInfo | None)
     return error, convert(run.results.get("notes", ()), list[RunNote])
+
+
+def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
+    """Return the checkers with which to check a saved run again, without importing user code.
+
+    Any deliberately seeded bug is removed from the plan, because checkers must not know about it.
+
+    Raises:
+        PlanError: If the plan is no longer valid, or if its checkers are user code.
+    """
+    plan = replace(
+        plan,
+        driver_options={},
+        system=without_bug(plan.system),
+        workload=without_bug(plan.workload),
+    )
+    resolved = ResolvedPlan(plan, imports_plugins=False, history=history)
+    unbuilt = plan.checkers if resolved.valid_workload else (plan.workload.name, *plan.checkers)
+    if plugins := list(filter(is_import_path, unbuilt)):
+        message = f"{plugins[0]!r} is user code, which is imported only when the plan is run"
+        raise_plan_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
+
+    built = PlanBuilder(resolved).to_checkable_plan()
+    system = resolved.valid_system
+    reports_state = system.reports_state if system else bool(history.node_states)
+    return create_assembler(plan).checker_builder(built, reports_state=reports_state).build()

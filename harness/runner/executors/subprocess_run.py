@@ -5,21 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from weaklink.apps.plan_sections import (
-    ApplicationSection,
-    defines_operations_or_properties,
-    has_command,
-    has_user_class,
-)
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.lasting_faults import awaits_late_recovery
+from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.executors.process_pool import imap_unordered
-from weaklink.systems import REGISTRY
 
 R = TypeVar("R")
 
@@ -33,43 +25,25 @@ def run_timeout(plan: Plan) -> float:
     A simulated run gets twice as long, because it is replayed if it fails.
     """
     timeout_s = _BASE_TIMEOUT_S + _MAX_SLOWDOWN * (plan.time_limit + plan.final_read_delay) / SECOND
-    timeout_s += 2 * (plan.get_section(ApplicationSection).settle or 0) / SECOND
-    if plan.driver.deterministic:
-        if plan.get_section(ApplicationSection).properties or has_user_class(
-            plan
-        ):  # Busy programs may be no faster than live.
-            timeout_s += SIMULATED_MAX_DELAY / SECOND
-        if awaits_late_recovery(plan):  # The clients may wait for a recovery just as long.
-            timeout_s += SIMULATED_MAX_DELAY / SECOND
-        return 2 * timeout_s
-    if defines_operations_or_properties(plan):
-        from weaklink.apps.services.building.properties import find_max_polling_time
-
-        timeout_s += find_max_polling_time(plan) / SECOND
-    return timeout_s
+    timeout_s += create_assembler(plan).estimate_extra_time() / SECOND
+    return 2 * timeout_s if plan.driver.deterministic else timeout_s
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:
     """Return `fn(runnable)`, computed in a subprocess if the plan needs a Linux user namespace.
 
-    A live run without root needs a user namespace to create network namespaces for its nodes, and
-    to isolate a scenario's command, wherever the nodes are. Exceptions from `fn` propagate.
+    A live run without root needs a user namespace to create network namespaces for its nodes.
+    Exceptions from `fn` propagate.
 
     Raises:
         InfrastructureError: If the subprocess crashes or times out.
     """
     plan = as_plan(runnable)
-    is_bundled = plan.system.name in REGISTRY
-    needs_namespaces = (
-        has_command(plan)
-        or plan.hosts == "namespaces"
-        or (plan.hosts == "local" and not is_bundled)
-    )
     # Another process cannot import such a system.
     is_defined_in_main = plan.system.name.startswith("__main__:")
     if (
         plan.driver.deterministic
-        or not needs_namespaces
+        or not create_assembler(plan).needs_namespaces()
         or is_defined_in_main
         or not unshare.can_gain_capabilities()
     ):

@@ -28,9 +28,9 @@ class OperationHealthCheck:
     not recover.
 
     Args:
-        required_successes: For a workload of custom operations, how often each must succeed. Such
-            a run is aborted only for an invalid SQL statement, and only if no operation works. The
-            evidence check reports other failures after the run.
+        required_successes: For a workload without checkers, how often each operation must succeed.
+            The run is aborted only for an invalid SQL statement, and only if no operation works.
+            The evidence check reports other failures after the run.
     """
 
     def __init__(self, required_successes: Mapping[str, int] | None = None) -> None:
@@ -78,7 +78,7 @@ class OperationHealthCheck:
                 )
 
     def _may_abort_for(self, f: str, error_code: str) -> bool:
-        if self._required_successes is None:  # The workload is built in.
+        if self._required_successes is None:  # The workload has checkers.
             return True
         is_required = bool(self._required_successes.get(f))
         return is_required and error_code == "invalid-statement" and not self._working_ops

@@ -21,7 +21,7 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.options import OptionCode, format_path, options_type
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
-from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.workloads import WORKLOADS_BY_SYSTEM
 
@@ -131,7 +131,7 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
                 option_error.message,
                 option_error.code,
             )
-            for option_error in build.find_plan_errors(plan)
+            for option_error in find_plan_errors(plan)
         ]
     if issues:
         raise PlanError(issues)

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from string import digits
 
 from weaklink import nemesis
-from weaklink.apps.plan_sections import has_command
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.checker import Verdict
@@ -55,8 +54,8 @@ def _describe_cluster(resolved: ResolvedPlan) -> Iterator[str]:
 
 def _describe_clients(resolved: ResolvedPlan) -> str:
     plan = resolved.plan
-    if has_command(plan):
-        return "A command sends the requests. Only `weaklink sweep` executes it."
+    if description := resolved.workload_builder.describe_clients():
+        return description
     workload = resolved.valid_workload
     rate = plan.resolve_rate(workload.rate if workload else 0)
     if plan.ops is not None:

@@ -6,7 +6,6 @@ import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from weaklink.apps.plan_sections import has_user_class
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import select_driver
@@ -17,10 +16,10 @@ from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.components import build_system, system_spec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.seeded_bugs import bugs_in_plan
 from weaklink.harness.runner.building.system_config import effective_traits
+from weaklink.harness.runner.building.workload_builder import build_plan_system
 from weaklink.systems import get_system_traits
 
 
@@ -38,7 +37,7 @@ def guess_driver_kind(plan: Plan) -> DriverKind:
     """
     if plan.driver.deterministic and not is_import_path(plan.system.name):
         with suppress(UserError):
-            return select_driver(plan.driver, build_system(system_spec(plan)))
+            return select_driver(plan.driver, build_plan_system(plan))
     return select_driver(plan.driver, None)
 
 
@@ -48,7 +47,7 @@ def simulates_user_code(plan: Plan, system: System) -> bool:
     If so, the run is deterministic only with a fixed hash seed.
     """
     names = [fault.name for fault in plan.nemesis]
-    if not has_user_class(plan):  # A `User` class runs in a simulated process instead.
+    if not plan.has_opaque_operations:  # Their code runs in a simulated process instead.
         names.append(plan.workload.name)
     if not isinstance(system, ExternalSystem):
         names.append(plan.system.name)
@@ -64,7 +63,7 @@ def system_name(plan: Plan) -> str:
     """Return the display name of a plan's system. For a user's program, this is its own name."""
     if effective_traits(plan).named_after_program:
         with suppress(UserError):  # The program may be gone when an old run is displayed.
-            return build_system(system_spec(plan)).name
+            return build_plan_system(plan).name
     return plan.system.name
 
 

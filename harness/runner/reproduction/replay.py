@@ -11,7 +11,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_saved_plan
+from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
@@ -45,7 +45,7 @@ def prepare_replay(name: str, results_dir: Path | None) -> ReplaySetup:
     """
     run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
     require_current_format(run_dir)
-    plan = load_saved_plan(run_dir / "plan.yaml", ["test_count=1"]).plan
+    plan = load_built_plan(run_dir / "plan.yaml", ["test_count=1"], warns=False).plan
     overrides = PlanOverrides(
         results_dir=results_dir or plan_loader.find_results_directory(run_dir)
     )

@@ -15,9 +15,10 @@ from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
-from weaklink.harness.runner.building import build, components
+from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.system_config import effective_traits
+from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 
@@ -31,7 +32,7 @@ FEW_CLIENTS_PROBABILITY = 0.25
 def try_changes(current: ResolvedPlan, **changes: Any) -> ResolvedPlan:
     """Return the plan with these fields changed, or `current` if the result could not run."""
     variant = current.with_changes(**changes)
-    return variant if build.is_runnable(variant) else current
+    return variant if is_runnable(variant) else current
 
 
 def can_resize_cluster(plan: Plan) -> bool:
@@ -124,7 +125,7 @@ def _vary_durations(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -
         )
         for _ in range(MAX_DURATION_ATTEMPTS)
     )
-    return next((candidate for candidate in candidates if build.is_runnable(candidate)), current)
+    return next((candidate for candidate in candidates if is_runnable(candidate)), current)
 
 
 def _add_overrides(current: ResolvedPlan, overrides: Mapping[str, Any]) -> ResolvedPlan:
@@ -205,7 +206,7 @@ def _vary_system_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
     same_checkers = [
         other
         for other in plans
-        if components.build_workload(other).checkers.keys() == workload.checkers.keys()
+        if build_plan_workload(other).checkers.keys() == workload.checkers.keys()
     ]
     names = {name for other in plans for name in other.system.options}
     for name in sorted(names):

@@ -24,7 +24,8 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.runner.building.build import find_plan_errors, load_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.runner.reproduction.repro_command import (
     executable_name,

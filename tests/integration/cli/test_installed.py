@@ -18,8 +18,9 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.live.hosts.code_archive import build_agent_archives
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.building import build, seeded_bugs
+from weaklink.harness.runner.building import seeded_bugs
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import build_recheck_checkers
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 
@@ -93,7 +94,7 @@ def test_seeded_bugs_require_a_checkout(
 def test_saved_run_with_seeded_bug_is_checked_without_a_checkout() -> None:
     plan = load_plan(ROOT / "plans/demo/demo-craq.yaml")
     plan = replace(plan, system=replace(plan.system, options={"bug": "any"}))
-    assert "linearizable" in build.build_recheck_checkers(plan, History([]))
+    assert "linearizable" in build_recheck_checkers(plan, History([]))
     assert seeded_bugs.bugs_in_plan(plan) == {}
 
 

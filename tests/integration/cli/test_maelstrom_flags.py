@@ -16,7 +16,7 @@ from weaklink.harness.cli.commands import maelstrom
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.build import find_plan_errors
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,

@@ -49,6 +49,7 @@ from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -278,7 +279,7 @@ def test_database_partition_requires_network_namespaces(
     partition_plan = replace_fields(
         tiny_plan, nodes=2, nemesis=(ComponentSpec("partition", {"at": "0s", "duration": "1s"}),)
     )
-    assert not build.find_plan_errors(partition_plan)
+    assert not find_plan_errors(partition_plan)
     with pytest.raises(
         InfrastructureError, match=r"cannot create network namespaces for the nodes: the kernel sa"
     ):

@@ -12,10 +12,9 @@ import sys
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
-from msgspec.structs import replace
-
 from weaklink.apps.checkpoints.store import CheckpointError, CheckpointStore
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.cluster.config import extend_config
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
@@ -60,7 +59,7 @@ def main(directory: str, store: str, checkpoint: str, isolation: str) -> None:
     config = build_config(ClusterSetup(load_plan(Path("plan.yaml")), Path(directory)))
     own_store = None if store else CheckpointStore()
     path = own_store.path if own_store else Path(store)
-    config = replace(config, checkpoint_store=path, restored_checkpoint=checkpoint)
+    config = extend_config(config, checkpoint_store=path, restored_checkpoint=checkpoint)
     with BlockingCluster(config, lambda op: None, reply) as running:
         assert isinstance(running.environment.cluster, ApplicationCluster)
         controller = Controller(running.environment.cluster)

@@ -14,9 +14,8 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from weaklink.apps.checkpoints.store import CheckpointStore
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.compose.containers.cluster import ContainerCluster
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
@@ -28,7 +27,7 @@ def run_steps(store: Path, checkpoint: str, steps: list[str]) -> None:
     directory = Path(f"results/{os.getpid()}")
     directory.mkdir(parents=True)
     config = build_config(ClusterSetup(load_plan(Path("plan.yaml")), directory))
-    config = replace(config, checkpoint_store=store, restored_checkpoint=checkpoint)
+    config = extend_config(config, checkpoint_store=store, restored_checkpoint=checkpoint)
     with BlockingCluster(config, lambda op: None, print) as running:
         cluster = running.environment.cluster
         assert isinstance(cluster, ContainerCluster)

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from weaklink.apps.intercept.observed_steps import get_steps
+from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
@@ -94,7 +95,7 @@ def test_sweep_watches_long_only_where_a_service_may_retry(tmp_path: Path) -> No
     targets = sweep_cases.SweepTargets({"pay": ""}, has_disks=True)
     periods = set()
     for case in sweep_cases.list_cases(steps, targets, recording.time_limit, depth=1):
-        (prop,) = build.build_plan(sweep_cases.make_case_plan(recording, case)).properties
+        (prop,) = list_properties(build.build_plan(sweep_cases.make_case_plan(recording, case)))
         periods.add((case.faults[0].fault.step.sender, prop.settle // SECOND))
     assert periods == {("api", 120), ("clients", 30)}
 

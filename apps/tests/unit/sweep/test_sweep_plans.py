@@ -8,13 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from apps.tests.support.compose_files import observe_declarations
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.compose import compose_trial
 from weaklink.apps.compose.containers.compose_command import find_compose
 from weaklink.apps.plan_sections import has_command
 from weaklink.apps.sweep.plan_loader import load_sweep_plan
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import build_plan, load_plan
+from weaklink.harness.runner.building.build import assemble_test, build_plan, load_plan
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, build_plans
 
 COMMAND = ["sh", "-c", 'curl ${BASE_URL} $${A} {api} -d \'{"a": {"b": 1}}\' {{x}}', "010", "no", ""]
@@ -67,7 +68,7 @@ def assert_survives_saving(plan: Plan, saved: Path) -> None:
 def test_command_keeps_its_arguments_and_the_environment(file: Path, system: str) -> None:
     plan = load(file, system + 'workload: {environment: {KEY: "${API_SECRET}", V: 1.10}}')
     assert plan.workload.options["environment"] == {"KEY": "hunter2hunter2", "V": "1.10"}
-    assert build_plan(plan).application
+    assert extend_config(assemble_test(plan).driver_config).application
     assert_survives_saving(plan, file)
 
 

@@ -21,6 +21,7 @@ from weaklink.harness.injection.triggers import (
 )
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -174,7 +175,7 @@ def test_every_fuzzable_trigger_is_valid_in_a_plan(system):
     )
     triggers = candidate_triggers(ResolvedPlan(base).system)
     fault = replace(base.workload, name="kill", options={"trigger": triggers, "duration": "1s"})
-    assert not build.find_plan_errors(replace(base, nemesis=(fault,)))
+    assert not find_plan_errors(replace(base, nemesis=(fault,)))
 
 
 def test_only_complete_log_lines_and_matching_files_fire_triggers():

@@ -12,7 +12,8 @@ from tests.unit.checker.run.test_thresholds import failed_op, run_checker
 from tests.unit.harness.analysis.test_fault_intervals import nemesis_op
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import build_recheck_checkers, load_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import build_recheck_checkers
 
 ORDER = {"post": "/orders", "json": {"id": "{unique}"}}
 PAY = {"post": "/orders/{order.id}/payment"}

@@ -20,12 +20,12 @@ from msgspec.structs import replace
 from tests.support.fakes.virtual_time import VirtualTimeSelector
 from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.apps.services.properties.syntax import parse_properties
+from weaklink.apps.services.workload import http_query
 from weaklink.apps.services.workload.login import SessionKeeper
 from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.apps.services.workload.queries import send_query
 from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.client import http_query
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import Op

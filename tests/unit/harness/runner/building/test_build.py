@@ -26,6 +26,7 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build, components, validation
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.nemesis import REGISTRY as FAULTS
@@ -71,7 +72,7 @@ def test_fault_unsupported_by_system_is_rejected() -> None:
 
 
 def test_move_shards_with_too_few_chains_reports_required_count() -> None:
-    (error,) = build.find_plan_errors(make_plan(fault="move-shards"))
+    (error,) = find_plan_errors(make_plan(fault="move-shards"))
     assert (error.path, error.code) == (("nemesis", 0), "unsupported")
     assert "chains: 2" in error.message
     two_chains = ComponentSpec("craq", {"chains": 2})
@@ -127,9 +128,7 @@ def test_service_time_for_unknown_message_is_rejected() -> None:
     assert errors_for("toy", receive={"toyrequest/raed": 1}, send={"toyreply": 1}) == [
         ("service_times.toyrequest/raed", "unknown-name")
     ]
-    (error,) = build.find_plan_errors(
-        replace(make_plan(), service_times=ServiceTimes({"updat": 1}))
-    )
+    (error,) = find_plan_errors(replace(make_plan(), service_times=ServiceTimes({"updat": 1})))
     assert "'update'" in error.message
     assert "getdata" not in error.message  # The messages of the inner service come last.
     assert errors_for("toy", nodes={"n1": 2.0}) == [("service_times.nodes", "conflict")]
@@ -260,9 +259,7 @@ def test_client_requests_incompatible_with_workload_are_rejected(
 ) -> None:
     client = {"http": {f: {"post": f"/{path}"} for f, path in request_paths.items()}}
     program = ComponentSpec("program", {"command": ["kvd", "{client}"], "client": client})
-    errors = build.find_plan_errors(
-        Plan("x", program, ComponentSpec(workload), driver=DriverMode.LIVE)
-    )
+    errors = find_plan_errors(Plan("x", program, ComponentSpec(workload), driver=DriverMode.LIVE))
     assert [error.path for error in errors if expected_error in error.message] == [("workload",)], (
         errors
     )

@@ -8,7 +8,8 @@ import pytest
 
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.build import is_runnable, load_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 
 

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import build_driver_config, load_built_plan
+from weaklink.harness.runner.building.assembler import create_assembler
+from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.target import expand_services
 
@@ -40,7 +41,9 @@ def build_upgrade(targets: Any) -> BuiltPlan:
     ],
 )
 def test_upgrade_is_prepared_for_each_targeted_service(targets: Any, nodes: list[str]) -> None:
-    assert [node for node, _ in build_driver_config(build_upgrade(targets)).upgrades] == nodes
+    built = build_upgrade(targets)
+    config = create_assembler(built.plan).build_driver_config(built)
+    assert [node for node, _ in config.upgrades] == nodes
 
 
 def test_upgrade_is_validated_for_each_targeted_service() -> None:

@@ -9,7 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, parse_duration
-from weaklink.harness.runner.building.build import find_plan_errors, is_runnable, load_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.plan_builder import find_plan_errors, is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 

@@ -12,8 +12,9 @@ from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import find_plan_errors, load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.fault_limits import may_destroy_data
+from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan

@@ -1,0 +1,40 @@
+"""Load a system that a test starts and uses by itself, without a workload."""
+
+from __future__ import annotations
+
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System
+from weaklink.harness.plan.parser import PlanDraft
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.system_config import locate_errors
+from weaklink.harness.runner.building.validation import check_driver
+
+
+def load_system(draft: PlanDraft) -> tuple[Plan, System]:
+    """Load the system of a plan, which need not have a workload, and import what it names.
+
+    Raises:
+        PlanError: If the system is invalid, or a test could not connect to it.
+    """
+    draft.keep_only_system()
+    parsed = draft.parse()
+    plan = parsed.plan or parsed.require_valid()
+    resolved = ResolvedPlan(plan, system_only=True)
+    system = resolved.valid_system
+    parsed.require_valid(locate_errors(plan, [*resolved.errors, *check_driver(plan, system)]))
+    name = plan.system.name
+    if isinstance(system, SupportsClientProtocol):
+        if plan.driver is DriverMode.SIM:
+            message = f'{name!r} accepts connections only when it runs live; pass "driver=live"'
+            parsed.require_valid([OptionError(("driver",), message, OptionCode.UNSUPPORTED)])
+    elif not isinstance(system, ExternalSystem):
+        message = (
+            f"{name!r} has no URLs; only programs, services, databases and zookeeper can be started"
+        )
+        parsed.require_valid([OptionError(("system",), message, OptionCode.UNSUPPORTED)])
+    assert system is not None
+    return plan, system

@@ -1,0 +1,107 @@
+"""Construct the parts of a run that depend on the kind of its plan."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from weaklink import systems
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.extensions import ExtensionPoint
+from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.driver import Driver, DriverConfig
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.history.op import Op
+from weaklink.harness.injection.triggers import parse_triggers
+from weaklink.harness.plan.schema import STANDARD_KIND, Plan
+from weaklink.harness.runner.building import components
+from weaklink.harness.runner.building.checkers import CheckerBuilder
+from weaklink.harness.runner.building.generators import ClientPolicy
+from weaklink.harness.runner.building.plan_builder import BuiltPlan
+from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
+from weaklink.nemesis.package import compose_packages
+from weaklink.nemesis.target import find_representative_nodes
+
+
+class RunAssembler:
+    """Supplies the parts that `assemble_test` combines. Other kinds of plan register subclasses."""
+
+    checker_builder: type[CheckerBuilder] = CheckerBuilder
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+
+    def build_driver(self, built: BuiltPlan) -> Driver:
+        """Construct the driver that executes the run."""
+        return components.build_driver(self._plan, built.system)
+
+    def build_driver_config(self, built: BuiltPlan) -> DriverConfig:
+        """Collect what the driver needs to run the plan."""
+        plan = self._plan
+        system = built.system
+        return DriverConfig(
+            spec=built.spec,
+            system=system,
+            nemesis=compose_packages(built.faults).nemesis,
+            seed=plan.seed,
+            concurrency=plan.concurrency,
+            options=plan.driver_options,
+            pipeline=built.workload.pipeline,
+            service_times=plan.service_times,
+            hosts=plan.hosts,
+            reconfigure=partial(
+                components.build_upgraded_system, built.workload_builder.build_system, built.spec
+            ),
+            upgrades=[
+                (node, fault.needs.new_options)
+                for entry, fault in zip(plan.nemesis, built.faults, strict=True)
+                if fault.needs.new_options is not None
+                for node in find_representative_nodes(entry.options, system)
+            ],
+            fault_programs=[program for fault in built.faults for program in fault.needs.programs],
+            triggers=[
+                trigger for entry in plan.nemesis for trigger in parse_triggers(entry.options)
+            ],
+            wrap_client=built.workload.for_system(system.supports).wrap_client,
+            recovery_time=plan.final_read_delay,
+            may_destroy_data=built.may_destroy_data,
+        )
+
+    def choose_client_policy(self, built: BuiltPlan) -> ClientPolicy:
+        """Return how the clients wait for the system."""
+        return ClientPolicy()
+
+    def build_health_check(
+        self, built: BuiltPlan, checkers: Mapping[str, Checker]
+    ) -> OperationHealthCheck | None:
+        """Return the monitor that aborts a run if the operations on an external system all fail."""
+        if not isinstance(built.system, ExternalSystem):
+            return None
+        from weaklink.checker.run.evidence import EvidenceChecker
+
+        evidence = checkers.get(EvidenceChecker.name)
+        required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
+        return OperationHealthCheck(required)
+
+    def list_initial_events(self, built: BuiltPlan) -> Sequence[Op]:
+        """Return what the history must record so that the saved run can be checked again."""
+        return ()
+
+    def estimate_extra_time(self) -> Nanos:
+        """Return the longest time for which the run may wait after its workload and recovery."""
+        return 0
+
+    def needs_namespaces(self) -> bool:
+        """Return whether a live run uses Linux namespaces on this machine."""
+        is_bundled = self._plan.system.name in systems.REGISTRY
+        return self._plan.hosts == "namespaces" or (self._plan.hosts == "local" and not is_bundled)
+
+
+RUN_ASSEMBLERS = ExtensionPoint[type[RunAssembler]](
+    "RUN_ASSEMBLERS", {STANDARD_KIND: f"{__name__}:RunAssembler"}
+)
+
+
+def create_assembler(plan: Plan) -> RunAssembler:
+    """Return the assembler that is registered for the plan's kind."""
+    return RUN_ASSEMBLERS[plan.kind](plan)

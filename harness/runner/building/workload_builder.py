@@ -1,0 +1,143 @@
+"""Construct a plan's workload, and connect it to the system."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from weaklink import systems, workloads
+from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.extensions import ExtensionPoint
+from weaklink.harness.base.options import OptionError, OptionErrors, OptionPath
+from weaklink.harness.client.read_ops import READ_OPS
+from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.system import System, is_import_path, node_names
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import STANDARD_KIND, Plan
+from weaklink.harness.runner.building import components
+from weaklink.harness.runner.building.system_config import effective_traits
+
+if TYPE_CHECKING:
+    from weaklink.checker.run.evidence import DeclaredOperation
+
+T = TypeVar("T")
+
+
+class DeclaredCheck(NamedTuple):
+    """A check that the user has named. `owner` describes it in an error, and `path` locates it."""
+
+    path: OptionPath
+    name: str
+    owner: str
+
+
+class WorkloadBuilder:
+    """Builds a workload whose operations the system's own clients perform.
+
+    A kind of plan that has its own clients or checks registers a subclass.
+
+    Args:
+        plan: The plan.
+        imports_plugins: Whether the code that the plan names may be imported.
+        history: A saved run of the plan, which may record what that code declares.
+    """
+
+    def __init__(
+        self, plan: Plan, *, imports_plugins: bool = True, history: History | None = None
+    ) -> None:
+        self._plan = plan
+        self._imports_plugins = imports_plugins
+
+    def build_system(self, spec: SystemSpec) -> System:
+        """Construct a system for this workload, or raise OptionErrors."""
+        return self.assign_clients(components.create_system(spec))
+
+    def assign_clients(self, system: System) -> System:
+        """Select the service that the clients use, and return `system`. Raise OptionErrors."""
+        components.assign_clients(system, self._plan.workload.options)
+        return system
+
+    def build_workload(self, nodes: Sequence[NodeId], errors: list[OptionError]) -> Workload | None:
+        """Return the workload, or None if it may not be imported or has added to `errors`."""
+        plan = self._plan
+        is_forbidden = is_import_path(plan.workload.name) and not self._imports_plugins
+        if is_forbidden or _workload_awaits_system(plan):
+            return None
+        return try_build(errors, ("workload",), components.create_workload, plan, nodes)
+
+    def build_checks(
+        self, system: System | None, errors: list[OptionError]
+    ) -> Sequence[DeclaredCheck]:
+        """Validate and return the user's other checks. `errors` is updated in place."""
+        return ()
+
+    def list_automatic_checks(self) -> Sequence[str]:
+        """Return the names of the checks that every workload of this kind gets."""
+        return ()
+
+    def describe_operations(self, names: Sequence[str]) -> dict[str, DeclaredOperation]:
+        """Return what the plan says about each of the workload's operations, given their names."""
+        from weaklink.checker.run.evidence import DeclaredOperation
+
+        return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
+
+    def describe_clients(self) -> str:
+        """Return a sentence for `validate --explain`, if `rate` and `concurrency` do not apply."""
+        return ""
+
+    def check_runnable(self) -> Sequence[OptionError]:
+        """Return the reasons why the plan, although valid, cannot be run as it is."""
+        return ()
+
+
+WORKLOAD_BUILDERS = ExtensionPoint[type[WorkloadBuilder]](
+    "WORKLOAD_BUILDERS", {STANDARD_KIND: f"{__name__}:WorkloadBuilder"}
+)
+
+
+def build_plan_system(plan: Plan) -> System:
+    """Construct only the system of a plan, or raise OptionErrors."""
+    return WORKLOAD_BUILDERS[plan.kind](plan).build_system(components.system_spec(plan))
+
+
+def build_plan_workload(plan: Plan) -> Workload:
+    """Construct only the workload of a plan, or raise OptionErrors."""
+    traits = effective_traits(plan)
+    if traits.has_services:
+        nodes = build_plan_system(plan).nodes
+    else:
+        nodes = node_names(plan.nodes, first=traits.first_node_number)
+    errors: list[OptionError] = []
+    workload = WORKLOAD_BUILDERS[plan.kind](plan).build_workload(nodes, errors)
+    if workload is None:
+        raise OptionErrors(errors)
+    return workload
+
+
+def try_build(
+    errors: list[OptionError], path: OptionPath, build: Callable[..., T], *args: Any
+) -> T | None:
+    """Return `build(*args)`, or add its problems to `errors` under `path` and return None."""
+    try:
+        return build(*args)
+    except OptionErrors as error:
+        errors += error.with_path_prefix(*path).errors
+    except WeaklinkError as error:
+        errors.append(OptionError(path, str(error)))
+    return None
+
+
+def _workload_awaits_system(plan: Plan) -> bool:
+    """Return whether validation of the plan's workload must be skipped.
+
+    Some workloads are defined separately for each system. Such a workload cannot be looked up if
+    the plan names an unknown system, for example because of a typo.
+    """
+    system = plan.system.name
+    workload = plan.workload.name
+    if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
+        return False
+    is_specific = any(workload in factories for factories in workloads.WORKLOADS_BY_SYSTEM.values())
+    return is_specific and workload not in workloads.REGISTRY
