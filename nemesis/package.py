@@ -127,6 +127,7 @@ def schedule_fault(
         generator=PackageThread(generator, name),
         final_generator=injections.stop_op,
         conflicts=fault.conflicts,
+        needs=fault.needs,
     )
 
 
