@@ -114,13 +114,22 @@ class ApplicationSection(PlanSection):
     def has_opaque_operations(self, plan: Plan) -> bool:
         return has_custom_operations(plan)
 
+    def check_external_system(self, plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
+        if not (_has_stubs(system) or tracks_steps(plan) or _has_http_faults(plan)):
+            return
+        from weaklink.apps.cluster.validation import check_http_faults, check_steps, check_stubs
+
+        yield from check_stubs(plan, system)
+        if tracks_steps(plan):
+            yield from check_steps(plan, system)
+        yield from check_http_faults(plan, system)
+
     def require_libraries(self, plan: Plan, system: System) -> None:
-        has_http_faults = any(fault.name == "http" for fault in plan.nemesis)
         if plan.system.name == COMPOSE:
             from weaklink.apps.requirements import require_compose_extra
 
             require_compose_extra()
-        elif self.find_kind(plan) or has_http_faults or _has_stubs(system):
+        elif self.find_kind(plan) or _has_http_faults(plan) or _has_stubs(system):
             from weaklink.apps.requirements import require_apps_extra
 
             require_apps_extra(f"plan {plan.name!r}")
@@ -274,6 +283,10 @@ def find_python_properties(plan: Plan) -> dict[int, str]:
     entries = plan.get_section(ApplicationSection).properties
     references = (str(entry.get("python")) for entry in entries)
     return {index: name for index, name in enumerate(references) if is_import_path(name)}
+
+
+def _has_http_faults(plan: Plan) -> bool:
+    return any(fault.name == "http" for fault in plan.nemesis)
 
 
 def _has_stubs(system: System) -> bool:

@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
+from weaklink.harness.contracts.nemesis import has_connection_faults
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
@@ -51,7 +52,8 @@ class ApplicationConfig(DriverConfig, frozen=True):
 
     @property
     def intercepts_requests(self) -> bool:
-        return self.records_steps or super().intercepts_requests
+        """Whether the run must parse connections, to track steps or to disrupt requests."""
+        return self.records_steps or has_connection_faults(self.nemesis)
 
     def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         if self.application is None:

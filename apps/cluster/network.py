@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Mapping
 
+from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.intercept.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.apps.intercept.interception import RequestInterception
 from weaklink.apps.intercept.relay_interception import InterceptingFabric
@@ -29,6 +30,7 @@ class ApplicationNetwork(ExternalNetwork):
     """
 
     can_be_bypassed = True
+    _config: ApplicationConfig
     _relays: InterceptingFabric | None
 
     @property

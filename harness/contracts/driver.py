@@ -18,7 +18,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_connection_faults
+from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
@@ -200,11 +200,6 @@ class DriverConfig(Struct, frozen=True):
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""
         return replace(hook.install(self), hook=hook) if hook else self
-
-    @property
-    def intercepts_requests(self) -> bool:
-        """Whether the run needs access to single connections, which TCP relays provide."""
-        return has_connection_faults(self.nemesis)
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
         """Parse the plan's `driver_options` into the struct `cls`, ignoring keys that it lacks.

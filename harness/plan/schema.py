@@ -32,6 +32,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
@@ -523,6 +524,10 @@ class PlanSection(Options):
     def has_opaque_operations(self, plan: Plan) -> bool:
         """Return whether the names of the operations mean nothing to the harness."""
         return False
+
+    def check_external_system(self, plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
+        """Yield the errors that show only once the plan's programs or databases are known."""
+        yield from ()
 
     def require_libraries(self, plan: Plan, system: System) -> None:
         """Raise InfrastructureError if a run needs an extra that is not installed."""

@@ -9,7 +9,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS
+from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, has_connection_faults
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
@@ -83,7 +83,7 @@ async def select_fabric(
 
     State machines on separate hosts connect directly if the kernels support all link faults of the
     plan, and through proxies otherwise. External programs cannot use proxies. On a single machine,
-    they can use TCP relays if they learn their peers' addresses from the plan. Request-level faults
+    they can use TCP relays if they learn their peers' addresses from the plan. Connection faults
     always need the relays.
 
     `hosts` must already be open. `secret` authenticates the run's connections. `failed` receives an
@@ -98,7 +98,7 @@ async def select_fabric(
     can_relay = (
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
     )
-    needs_relays = config.intercepts_requests and not hosts.capabilities.has_own_relays
+    needs_relays = has_connection_faults(config.nemesis) and not hosts.capabilities.has_own_relays
     if can_relay and (hosts.kind == "local" or needs_relays):
         return _create_relay_fabric(config, hosts)
 

@@ -5,14 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol, runtime_checkable
 
-from weaklink.apps.intercept.steps import DISK
-from weaklink.apps.plan_sections import tracks_steps
-from weaklink.apps.services.stubs.calls import SupportsStubCalls
-from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SimulationSupport
-from weaklink.harness.contracts.nemesis import CLIENTS, BumpClock
+from weaklink.harness.contracts.nemesis import BumpClock
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
@@ -35,16 +31,8 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
     elif plan.driver.deterministic and (message := _explain_no_simulation(plan, system)):
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
 
-    stubs = [
-        node
-        for node in all_node_ids(system)
-        if isinstance(system.service_of(node), SupportsStubCalls)
-    ]
-    if stubs and not isinstance(plan.hosts, str):
-        message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
-        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
-    if tracks_steps(plan):
-        yield from _check_steps(plan, system)
+    for section in plan.sections:
+        yield from section.check_external_system(plan, system)
     yield from _check_faults(plan, system)
 
 
@@ -70,9 +58,8 @@ def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     for path, fault, kind in iter_known_faults(plan):
         if kind == "clock" and (message := _explain_no_clock_faults(plan, fault, system)):
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if kind in ("http", "reset") and (problem := _explain_no_relays(plan, system)):
-            message = f"in a live run, this fault needs TCP relays, which {problem}"
-            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+        if kind == "reset":
+            yield from check_connection_fault(path, plan, system)
         if fault.name == "corrupt":
             problem = f"the record format and recovery procedure of {name!r} are unknown"
             message = (
@@ -103,23 +90,16 @@ def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalS
     return ""
 
 
-def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
-    """Yield the errors of a plan that records steps or has `step` faults."""
-    if problem := _explain_no_relays(plan, system):
-        message = f"in a live run, steps are observed by TCP relays, which {problem}"
-        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
-    names = list(system.services or all_node_ids(system))
-    for path, fault, kind in iter_known_faults(plan):
-        if kind != "step":
-            continue
-        for key, special in (("sender", CLIENTS), ("receiver", DISK)):
-            name = fault.options.get(key, special)
-            if name not in (*names, special):
-                message = f"there is no service {name!r}: {suggest_spelling(str(name), names)}"
-                yield OptionError((*path, key), message, OptionCode.UNKNOWN_NAME)
+def check_connection_fault(
+    path: OptionPath, plan: Plan, system: ExternalSystem
+) -> Iterator[OptionError]:
+    """Yield an error if the fault at `path`, which affects single connections, cannot work."""
+    if problem := explain_no_relays(plan, system):
+        message = f"in a live run, this fault needs TCP relays, which {problem}"
+        yield OptionError(path, message, OptionCode.UNSUPPORTED)
 
 
-def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
+def explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
     """Return why a live run of the plan cannot use TCP relays, or "" if it can or is simulated."""
     if plan.driver.deterministic:
         return ""

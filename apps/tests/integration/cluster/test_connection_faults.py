@@ -13,7 +13,7 @@ from tests.integration.cluster.test_connection_faults import (
     check_reset_needs_connection,
     connect,
 )
-from weaklink.harness.cluster.client import Cluster
+from weaklink import Cluster
 
 
 @pytest.fixture(params=[pytest.param("live", marks=pytest.mark.live), "sim"])
