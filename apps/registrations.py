@@ -56,6 +56,10 @@ RUN_ASSEMBLERS = {
     "application": "weaklink.apps.services.building.assembler:ApplicationAssembler",
     "sweep-session": "weaklink.apps.sweep.assembler:SessionAssembler",
 }
+SMOKE_CHECKERS = {
+    "application": "weaklink.apps.services.building.smoke:ApplicationSmokeChecker",
+    "sweep-session": "weaklink.apps.services.building.smoke:ApplicationSmokeChecker",
+}
 WORKLOADS = {
     "operations": "weaklink.apps.services.workload.generator:build_custom_workload",
     "command": "weaklink.apps.services.workload.command:build_command_workload",

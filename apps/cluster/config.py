@@ -28,7 +28,6 @@ class ApplicationConfig(DriverConfig, frozen=True):
     Attributes:
         properties: The plan's parsed properties.
         application: The workload's clients and queries, if the system consists of services.
-        is_smoke: Whether to record all requests, and evaluate each property once at the end.
         records_steps: Whether the history records the requests between services.
         step_faults: The faults that wait for their steps from the start of the workload.
         command_directory: The resolved working directory of the workload's command, or "".
@@ -41,7 +40,6 @@ class ApplicationConfig(DriverConfig, frozen=True):
 
     properties: Sequence[Property] = ()
     application: ApplicationWorkload | None = None
-    is_smoke: bool = False
     records_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
     command_directory: str = ""

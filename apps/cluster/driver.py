@@ -1,4 +1,4 @@
-"""The live driver of applications. It adds properties, smoke runs and the sessions of sweeps."""
+"""The live driver of applications. It adds properties, and the sessions of sweeps."""
 
 from __future__ import annotations
 
@@ -9,15 +9,14 @@ from msgspec.structs import replace
 from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.cluster.environment import ApplicationEnvironment
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.request_trace import collect_trace
 from weaklink.harness.contracts.driver import (
     DriverCommand,
     DriverConfig,
     InjectCommand,
     InvokeCommand,
 )
-from weaklink.harness.drivers.live.driver import LiveDriver, LiveRun
-from weaklink.harness.history.op import TRACE_F, Op, observation
+from weaklink.harness.drivers.live.driver import LiveDriver, LiveRun, TracingRun
+from weaklink.harness.history.op import Op
 
 _SESSION_CLEANUP_TIMEOUT_S = 10.0
 
@@ -27,10 +26,10 @@ class ApplicationDriver(LiveDriver):
 
     def _select_run_class(self, config: DriverConfig) -> type[LiveRun]:
         if not isinstance(config, ApplicationConfig):
-            return LiveRun
+            return super()._select_run_class(config)
         if config.session:
             return _SessionRun
-        return _SmokeRun if config.is_smoke else _PollingRun
+        return _SmokeRun if config.traces_requests else _PollingRun
 
 
 class _ApplicationRun(LiveRun):
@@ -70,31 +69,13 @@ class _PollingRun(_ApplicationRun):
             await super()._run_until_stop()
 
 
-class _SmokeRun(_ApplicationRun):
+class _SmokeRun(_ApplicationRun, TracingRun):
     """A run that records every request, and evaluates each property once at the end."""
 
-    async def _run_until_stop(self) -> None:
-        with collect_trace(self._environment.trace):
-            await super()._run_until_stop()
-            if poller := self._environment.property_poller:
-                await poller.evaluate_each_once()
-
-    async def _cancel_work(self) -> None:
-        self._record_trace()  # The requests that led to an error.
-        await super()._cancel_work()
-
-    def _on_completion(self, op: Op) -> None:
-        self._record_trace()
-        super()._on_completion(op)
-
-    def _on_observation(self, op: Op) -> None:
-        self._record_trace()
-        super()._on_observation(op)
-
-    def _record_trace(self) -> None:
-        while self._environment.trace:
-            event = observation(TRACE_F, self._environment.trace.pop(0))
-            self._interpreter.on_observation(event, self._clock.now())
+    async def _run_traced(self) -> None:
+        await super()._run_traced()
+        if poller := self._environment.property_poller:
+            await poller.evaluate_each_once()
 
 
 class _SessionRun(_ApplicationRun):

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
 
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.intercept.relay_interception import RelayInterception
 from weaklink.apps.services.workload.poller import PropertyPoller
-from weaklink.harness.base.request_trace import collect_trace
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
@@ -23,7 +21,6 @@ class ApplicationEnvironment(LiveEnvironment):
 
     Attributes:
         property_poller: Evaluates the properties. None if there are none, and until `open` returns.
-        trace: The requests of a smoke run that are not recorded yet.
         observation_count: How many events other than operations and faults have been recorded.
     """
 
@@ -37,7 +34,6 @@ class ApplicationEnvironment(LiveEnvironment):
         super().__init__(config, directory, on_completion, on_observation)
         self._config = config
         self.property_poller: PropertyPoller | None = None
-        self.trace: list[str] = []
         self.observation_count = 0
 
     async def open(self) -> None:
@@ -75,8 +71,7 @@ class ApplicationEnvironment(LiveEnvironment):
     async def _connect_external(self, cluster: ExternalCluster) -> None:
         application = self._config.application
         provider = application.clients if application else cluster.system
-        with collect_trace(self.trace) if self._config.is_smoke else nullcontext():
-            await self.clients.connect_external(provider, cluster.network.routes[CLIENTS])
+        await self.clients.connect_external(provider, cluster.network.routes[CLIENTS])
 
     def _close_clients(self) -> None:
         super()._close_clients()

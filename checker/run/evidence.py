@@ -1,4 +1,4 @@
-"""Check that a run of custom operations exercised the system, and that its results were checked.
+"""Check that a workload without checkers exercised the system, and that something checked it.
 
 A built-in workload has its own checkers, to which `ThresholdChecker` applies the plan's thresholds.
 """

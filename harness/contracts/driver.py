@@ -165,6 +165,7 @@ class DriverConfig(Struct, frozen=True):
         triggers: The triggers that faults wait for; see harness/injection/triggers.py.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
+        traces_requests: Whether the history shows the clients' requests, as in a smoke run.
         recovery_time: How long a fault excuses errors after it has ended, in nanoseconds.
         ports: The ports for external programs that share a private loopback interface, in the order
             of the nodes. If empty, the driver selects them.
@@ -191,6 +192,7 @@ class DriverConfig(Struct, frozen=True):
     triggers: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None
+    traces_requests: bool = False
     recovery_time: Nanos = 0
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False

@@ -32,7 +32,6 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.assembler import RunAssembler
 from weaklink.harness.runner.building.generators import SERVICE_TIMEOUT, ClientPolicy
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
@@ -44,7 +43,11 @@ class ApplicationAssembler(RunAssembler):
     checker_builder = ApplicationCheckerBuilder
 
     def build_driver(self, built: BuiltPlan) -> Driver:
-        return build_application_driver(built)
+        if self._plan.driver.deterministic or not isinstance(built.system, ExternalSystem):
+            return super().build_driver(built)
+        from weaklink.apps.cluster.driver import ApplicationDriver
+
+        return ApplicationDriver()
 
     def build_driver_config(self, built: BuiltPlan) -> ApplicationConfig:
         plan = self._plan
@@ -97,15 +100,6 @@ class ApplicationAssembler(RunAssembler):
     def needs_namespaces(self) -> bool:
         # A command is isolated on this machine, wherever the nodes are.
         return has_command(self._plan) or super().needs_namespaces()
-
-
-def build_application_driver(built: BuiltPlan) -> Driver:
-    """Construct the driver of any plan, such that it accepts an `ApplicationConfig`."""
-    if built.plan.driver.deterministic or not isinstance(built.system, ExternalSystem):
-        return components.build_driver(built.plan, built.system)
-    from weaklink.apps.cluster.driver import ApplicationDriver
-
-    return ApplicationDriver()
 
 
 def _choose_recovery_timeout(plan: Plan) -> Nanos:

@@ -1,425 +1,84 @@
-"""A smoke run: perform each operation and evaluate each property once, without faults.
-
-The plan's driver executes the run with one operation at a time. It records the requests and
-responses as events, so each belongs to the operation or evaluation that completes next.
-"""
+"""Add the properties and the assertions of an application to a smoke run."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from enum import IntEnum
-from pathlib import Path
+from collections.abc import Iterator, Sequence
 
-from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.plan_sections import has_custom_operations
-from weaklink.apps.services.building.assembler import build_application_driver
 from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
-from weaklink.harness import generator as gen
-from weaklink.harness.base.captured_secrets import subscribe_to_secrets
-from weaklink.harness.base.crash_log_parser import shorten_stack_traces
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import (
-    ErrorInfo,
-    InfrastructureError,
-    UserError,
-    describe_exception,
-)
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.base.log import redacting
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverConfig, DriverResult
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.findings import FindingCode, list_remedies
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
-from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import PinnedClients, Plan
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.assembler import create_assembler
-from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.store.node_logs import list_nodes_with_logs, read_node_log
-from weaklink.harness.store.run_result import COMPLETENESS_CHECK, EVIDENCE_CHECK
-
-# A workload that chooses its operations at random runs until each has worked, within these limits.
-MAX_RANDOM_OPS = 200
-RANDOM_OPS_TIME_LIMIT = 10 * SECOND
-RANDOM_OPS_INTERVAL = 25 * MS
-LOG_TAIL_LINES = 10
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.runner.smoke import (
+    SmokeChecker,
+    SmokeStep,
+    attach_traces,
+    convert_check_result,
+)
+from weaklink.harness.store.run_result import EVIDENCE_CHECK
 
 
-class SmokeStep(Struct, frozen=True):
-    """One operation, property or check of a smoke run.
+class ApplicationSmokeChecker(SmokeChecker):
+    """Also shows each property, and the questions that the checkers of a full run would ask."""
 
-    Attributes:
-        kind: "operation", "property" or "check", or "requests" for those that preceded an error.
-        name: Its name in the plan.
-        outcome: For an operation, `ok`, `fail`, `info` or `skipped`. Otherwise a verdict.
-        is_ok: Whether the outcome is what the plan needs.
-        detail: The reason for the outcome.
-        value: The value of an operation's completion.
-        trace: The requests and responses; see `harness.base.request_trace`.
-        dependencies: The names of the operations whose values it uses.
-        remedy: How to resolve the questions that the checkers ask about it.
-    """
-
-    kind: str
-    name: str
-    outcome: str
-    is_ok: bool
-    detail: str = ""
-    value: object = None
-    trace: tuple[str, ...] = ()
-    dependencies: tuple[str, ...] = ()
-    remedy: str = ""
-
-
-class SmokeResult(Struct, frozen=True):
-    """What a smoke run did, without secrets.
-
-    Attributes:
-        steps: The operations, followed by the properties and the checks.
-        error: Why the run could not finish, or None.
-        log_tails: The last lines of each node's log, if anything went wrong.
-    """
-
-    steps: tuple[SmokeStep, ...]
-    error: ErrorInfo | None = None
-    log_tails: Mapping[str, list[str]] = {}
-
-    @property
-    def exit_code(self) -> int:
-        """The exit code of the command."""
-        if self.error:
-            return EXIT_ERROR
-        if any(step.outcome == Verdict.INVALID for step in self.steps):
-            return EXIT_FAILED
-        return EXIT_OK if all(step.is_ok for step in self.steps) else EXIT_UNKNOWN
-
-
-def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep]]:
-    """Yield each step that failed, followed by its dependents, if only a part of the plan works.
-
-    A violated property is not listed, because it may have found a bug in the system. After a
-    failed check, such as a node's crash, nothing is listed: correct requests may have failed too.
-    """
-    has_success = any(step.kind == "operation" and step.outcome == "ok" for step in steps)
-    if not has_success or any(
-        step.kind == "check" and step.outcome == Verdict.INVALID for step in steps
-    ):
-        return
-    remaining = list(steps)
-    while cause := next(filter(_needs_correction, remaining), None):
-        group = [cause]
-        for step in group:  # The list grows, so that indirect dependents are included.
-            remaining.remove(step)
-            if step.kind == "operation":
-                group += [
-                    other
-                    for other in remaining
-                    if step.name in other.dependencies and other not in group
-                ]
-        yield group
-
-
-def _needs_correction(step: SmokeStep) -> bool:
-    return not step.is_ok and step.outcome != Verdict.INVALID and step.kind != "check"
-
-
-def make_smoke_plan(built: BuiltPlan) -> Plan:
-    """Return a plan without its faults, for `run_smoke`.
-
-    Raises:
-        UserError: If the plan's clients send no requests that could be shown.
-    """
-    if not isinstance(built.system, ExternalSystem):
-        raise UserError(
-            f"--smoke: {built.plan.name} tests {built.system.name}, and only programs, services "
-            "and databases have a smoke run; use --time-limit 2s instead"
-        )
-    has_order = built.workload.smoke_generator is not None
-    return replace(
-        built.plan,
-        nemesis=(),
-        expect={},
-        ops=None,
-        pinned_clients=PinnedClients(),
-        concurrency=1 if has_order else built.plan.concurrency,
-    )
-
-
-def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
-    """Execute a plan from `make_smoke_plan`. Nothing is saved."""
-    built = build.build_plan(as_plan(runnable))
-    plan = built.plan
-    events = list[Op]()
-    secrets = SecretRedactor(plan)
-
-    def record(op: Op) -> None:
-        secrets.note_sent_values(op)
-        events.append(op)
-
-    interpreter = Interpreter(_build_generator(built.workload, events), plan.concurrency, record)
-    with (
-        ScratchDirectory() as directory,
-        redacting(secrets.redact),
-        subscribe_to_secrets(secrets.add_captured),
-    ):
-        config = create_assembler(plan).build_driver_config(built)
-        config = replace(config.with_hook(_SmokeHook()), directory=directory)
-        try:
-            ending = build_application_driver(built).drive(config, interpreter, lambda _: None)
-        except InfrastructureError as error:
-            ending = DriverResult({}, infrastructure_errors=[describe_exception(error)])
-        log_tails = _read_log_tails(directory)
-
-    errors = ending.infrastructure_errors
-    redacted = list(map(secrets.redact_op, events))
-    steps = list(_list_steps(built, redacted, is_complete=not errors))
-    if not errors:
-        steps = list(_apply_checkers(built, redacted, steps))
-        steps += _list_gaps(plan, secrets.redact(ending.gaps))
-    dependencies = _find_dependencies(built)
-    steps = [
-        replace(step, dependencies=dependencies.get((step.kind, step.name), ())) for step in steps
-    ]
-    steps += [
-        SmokeStep("check", "node-crashes", Verdict.INVALID, False, secrets.redact(crash.message))
-        for crash in ending.node_failures
-    ]
-    result = SmokeResult(tuple(steps), secrets.redact(errors[0]) if errors else None)
-    return replace(result, log_tails=secrets.redact(log_tails)) if result.exit_code else result
-
-
-class _SmokeHook:
-    """A `DriverConfigHook` that makes a run a smoke run, also in the simulated controller."""
-
-    effect = ""
-
-    def install(self, config: DriverConfig) -> DriverConfig:
-        return extend_config(config, is_smoke=True)
-
-
-class _OneAtATime(Struct, frozen=True):
-    """A generator that polls `inner` only while no operation is pending."""
-
-    inner: gen.Generator
-
-    wants_events = True
-
-    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """Return the next operation of `inner`, once all threads are free."""
-        if ctx.free != ctx.all:
-            return gen.PENDING, self
-        step = self.inner.op(ctx)
-        if step is None:
-            return None
-        op, successor = step
-        return op, _OneAtATime(successor)
-
-    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Pass a history event to `inner`."""
-        return _OneAtATime(self.inner.update(ctx, event)) if self.inner.wants_events else self
-
-
-def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
-    """Return the generator of a smoke run. `events` is the history, which grows during the run."""
-    if workload.smoke_generator is not None:
-        return gen.clients(_OneAtATime(workload.smoke_generator))
-    names = workload.workload_operations or workload.required_operations
-
-    def has_seen_enough() -> bool:
-        completions = [op for op in events if op.is_client and op.type != INVOKE]
-        worked = {
-            op.f for op in completions if _rank_completion(op) is _CompletionRank.OK_WITH_VALUE
+    def check(self, operations: Sequence[SmokeStep]) -> list[SmokeStep]:
+        dependencies = {
+            prop.name: (name,)
+            for prop in list_properties(self._built)
+            if isinstance(prop, QueryProperty) and (name := prop.for_each or prop.counted_operation)
         }
-        return len(completions) >= MAX_RANDOM_OPS or names <= worked
+        return [
+            replace(step, dependencies=dependencies.get(step.name, ()))
+            if step.kind == "property"
+            else step
+            for step in self._list_steps(operations)
+        ]
 
-    main = gen.stoppable(has_seen_enough, gen.delay(RANDOM_OPS_INTERVAL, workload.generator))
-    stages = [
-        gen.time_limit(RANDOM_OPS_TIME_LIMIT, stage) for stage in (main, workload.final_generator)
-    ]
-    return gen.clients(_OneAtATime(gen.phases(*stages)))
+    def _find_evaluated_properties(self) -> dict[str, SmokeStep]:
+        steps = {}
+        for op, trace in attach_traces(self._events):
+            if not op.is_client:
+                name, verdict, detail, remedy = op.value
+                is_valid = verdict == Verdict.VALID
+                steps[name] = SmokeStep(
+                    "property", name, verdict, is_valid, detail, trace=trace, remedy=remedy
+                )
+        return steps
 
+    def _list_steps(self, operations: Sequence[SmokeStep]) -> Iterator[SmokeStep]:
+        built = self._built
+        evaluated = self._find_evaluated_properties()
+        properties = [prop.name for prop in list_properties(built) if prop.name not in evaluated]
+        checks = list(built.workload.checkers)
+        if has_custom_operations(built.plan):
+            checks = [OperationAssertionChecker.name, EVIDENCE_CHECK]
+        results = self._run_checkers([*checks, *properties])
 
-class _CompletionRank(IntEnum):
-    """How well a completion shows that its operation works."""
+        # One operation of each type says nothing about thresholds, or about a built-in workload.
+        questions = [
+            (name, finding)
+            for name, result in results.items()
+            if name in checks
+            and result.verdict == Verdict.UNKNOWN
+            and has_custom_operations(built.plan)
+            for finding in result.findings
+            if finding.code != FindingCode.TOO_FEW_OPERATIONS
+        ]
+        by_operation = {
+            finding.identity.get("operation"): finding for _, finding in reversed(questions)
+        }
 
-    FAILED = 0
-    OK_WITHOUT_VALUE = 1
-    OK_WITH_VALUE = 2
-
-
-def _rank_completion(op: Op) -> _CompletionRank:
-    if op.type != OK:
-        return _CompletionRank.FAILED
-    if op.value in (None, []):
-        return _CompletionRank.OK_WITHOUT_VALUE
-    return _CompletionRank.OK_WITH_VALUE
-
-
-def _list_steps(
-    built: BuiltPlan, events: Sequence[Op], *, is_complete: bool
-) -> Iterator[SmokeStep]:
-    """Yield the steps that the events of a smoke run show. Each operation appears once."""
-    declared = built.workload_builder.describe_operations(built.operation_names)
-    operations: dict[str, SmokeStep] = {}
-    ranks: dict[str, _CompletionRank] = {}
-    properties: dict[str, SmokeStep] = {}
-    for op, trace in _attach_traces(events):
-        if op.f == SMOKE_RESULT_F and not op.is_client:
-            name, verdict, detail, remedy = op.value
-            is_valid = verdict == Verdict.VALID
-            properties[name] = SmokeStep(
-                "property", name, verdict, is_valid, detail, trace=trace, remedy=remedy
-            )
-            continue
-        rank = _rank_completion(op)
-        earlier = operations.get(op.f)
-        if earlier and earlier.detail.startswith("not-sent"):  # It waited for the login.
-            trace = (*earlier.trace, *trace)
-        elif earlier and ranks[op.f] is not _CompletionRank.FAILED and ranks[op.f] >= rank:
-            continue  # Show the first of the best successes, or else the last failure.
-        is_optional = op.f in declared and declared[op.f].min_ok_ops == 0
-        is_ok = (op.type == OK and not op.error) or (op.type == FAIL and is_optional)
-        detail = _describe_error(op.error)
-        step = SmokeStep("operation", op.f, op.type, is_ok, detail, op.value, trace)
-        operations.pop(op.f, None)
-        operations[op.f] = step
-        ranks[op.f] = rank
-    yield from operations.values()
-
-    if not is_complete:
-        if trace := _find_unfinished_trace(events):
-            yield SmokeStep("requests", "before the error", "aborted", False, trace=trace)
-        return
-    for name, operation in declared.items():
-        if name not in operations:
-            needed = " and ".join(f"`{other}`" for other in sorted(operation.dependencies))
-            reason = f"it needs the values of {needed}" if needed else "it was never chosen"
-            is_optional = operation.min_ok_ops == 0
-            yield SmokeStep("operation", name, "skipped", is_optional, reason)
-    yield from properties.values()
-
-
-def _apply_checkers(
-    built: BuiltPlan, events: Sequence[Op], steps: Sequence[SmokeStep]
-) -> Iterator[SmokeStep]:
-    """Yield `steps` with the questions that the checkers of a full run ask, and further checks."""
-    ops = [event for event in events if not _is_smoke_event(event)]
-    history = History([replace(op, index=index) for index, op in enumerate(ops)])
-    evaluated = {step.name for step in steps if step.kind == "property"}
-    properties = [prop.name for prop in list_properties(built) if prop.name not in evaluated]
-    checks = list(built.workload.checkers)
-    if has_custom_operations(built.plan):
-        checks = [OperationAssertionChecker.name, EVIDENCE_CHECK]
-    checkers = create_assembler(built.plan).checker_builder(built, reports_state=False).build()
-    selected = {name: checkers[name] for name in (*checks, *properties) if name in checkers}
-    results = CheckSuite(selected, history).results
-
-    # One operation of each type says nothing about thresholds, or about a built-in workload.
-    questions = [
-        (name, finding)
-        for name, result in results.items()
-        if name in checks
-        and result.verdict == Verdict.UNKNOWN
-        and has_custom_operations(built.plan)
-        for finding in result.findings
-        if finding.code != FindingCode.TOO_FEW_OPERATIONS
-    ]
-    by_operation = {
-        finding.identity.get("operation"): finding for _, finding in reversed(questions)
-    }
-
-    for step in steps:
-        question = by_operation.get(step.name) if step.kind == "operation" else None
-        yield replace(step, is_ok=False, remedy=question.remedy) if question else step
-    for name, result in results.items():
-        if name in properties or result.verdict == Verdict.INVALID:
-            yield _convert_result("property" if name in properties else "check", name, result)
-    for name, finding in questions:
-        if "operation" not in finding.identity:
-            yield _convert_result("check", name, CheckResult.unknown(finding))
-
-
-def _list_gaps(plan: Plan, gaps: Iterable[Gap]) -> Iterator[SmokeStep]:
-    """Yield a step for each of the driver's gaps that a full run would have too."""
-    for gap in mark_accepted(gaps, plan.accept_gaps):
-        if gap.code in (GapCode.STUB_ROUTE_MISSING, GapCode.STUB_REQUEST_INVALID):
-            verdict = Verdict.VALID if gap.is_accepted else Verdict.UNKNOWN
-            yield SmokeStep(
-                "check", COMPLETENESS_CHECK, verdict, gap.is_accepted, str(gap), remedy=gap.advice
-            )
-
-
-def _find_dependencies(built: BuiltPlan) -> dict[tuple[str, str], tuple[str, ...]]:
-    """Return the operations whose values each step uses, by the step's kind and name."""
-    dependencies = {
-        ("operation", name): tuple(sorted(operation.dependencies))
-        for name, operation in built.workload_builder.describe_operations(
-            built.operation_names
-        ).items()
-    }
-    for prop in list_properties(built):
-        if isinstance(prop, QueryProperty) and (name := prop.for_each or prop.counted_operation):
-            dependencies["property", prop.name] = (name,)
-    return dependencies
-
-
-def _is_smoke_event(op: Op) -> bool:
-    return not op.is_client and op.f in (TRACE_F, SMOKE_RESULT_F)
-
-
-def _attach_traces(events: Iterable[Op]) -> Iterator[tuple[Op, tuple[str, ...]]]:
-    """Yield each completion and each property's result, with the trace since the previous one."""
-    lines: list[str] = []
-    for op in events:
-        if op.f == TRACE_F and not op.is_client:
-            lines.append(op.value)
-        elif _ends_step(op):
-            yield op, tuple(lines)
-            lines.clear()
-
-
-def _ends_step(op: Op) -> bool:
-    return op.type != INVOKE if op.is_client else op.f == SMOKE_RESULT_F
-
-
-def _find_unfinished_trace(events: Sequence[Op]) -> tuple[str, ...]:
-    """Return the trace since the last completion or property result, without repeated steps."""
-    start = max((i + 1 for i, op in enumerate(events) if _ends_step(op)), default=0)
-    lines = [op.value for op in events[start:] if _is_smoke_event(op)]
-    if lines and lines[0].startswith("* "):  # A step such as `on_start` may have been retried.
-        lines = lines[max(i for i, line in enumerate(lines) if line == lines[0]) :]
-    return tuple(lines)
-
-
-def _describe_error(error: object) -> str:
-    if error is UNSET:
-        return ""
-    parts = error if isinstance(error, (list, tuple)) else [error]
-    return ": ".join(filter(None, map(str, parts)))
-
-
-def _convert_result(kind: str, name: str, result: CheckResult) -> SmokeStep:
-    is_valid = result.verdict == Verdict.VALID
-    detail = result.summary or result.message or ""
-    remedy = "\n".join(list_remedies(result.findings, detail))
-    return SmokeStep(kind, name, result.verdict, is_valid, detail, remedy=remedy)
-
-
-def _read_log_tails(directory: Path) -> dict[str, list[str]]:
-    return {
-        node: shorten_stack_traces(lines)[-LOG_TAIL_LINES:]
-        for node in list_nodes_with_logs(directory)
-        if (lines := [line.text for line in read_node_log(directory, node)])
-    }
+        for step in (*operations, *evaluated.values()):
+            question = by_operation.get(step.name) if step.kind == "operation" else None
+            yield replace(step, is_ok=False, remedy=question.remedy) if question else step
+        for name, result in results.items():
+            if name in properties or result.verdict == Verdict.INVALID:
+                yield convert_check_result(
+                    "property" if name in properties else "check", name, result
+                )
+        for name, finding in questions:
+            if "operation" not in finding.identity:
+                yield convert_check_result("check", name, CheckResult.unknown(finding))

@@ -7,13 +7,6 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
-from weaklink.apps.services.building.smoke import (
-    SmokeResult,
-    SmokeStep,
-    find_steps_to_correct,
-    make_smoke_plan,
-    run_smoke,
-)
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.cli.layout import (
@@ -28,6 +21,13 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.smoke import (
+    SmokeResult,
+    SmokeStep,
+    find_steps_to_correct,
+    make_smoke_plan,
+    run_smoke,
+)
 
 MAX_LINE_LENGTH = 400
 MAX_TRACE_LINES = 60

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -67,6 +68,8 @@ class LiveEnvironment:
         if isinstance(config.system, ExternalSystem):
             self._external_cluster = cast("ExternalCluster", self.cluster)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
+        self._traces_requests = config.traces_requests
+        self.trace: list[str] = []  # The traced requests that are not recorded yet.
         self._on_observation = on_observation
         self._supports = config.system.supports
 
@@ -79,7 +82,8 @@ class LiveEnvironment:
                 self.cluster.failed.result()
             raise
         if self._external_cluster:
-            await self._connect_external(self._external_cluster)
+            with self.trace_requests() if self._traces_requests else nullcontext():
+                await self._connect_external(self._external_cluster)
             self.cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
         elif isinstance(self.cluster, StdioCluster):
             self.clients.connect_stdio(self.cluster)
@@ -94,6 +98,12 @@ class LiveEnvironment:
     async def _connect_external(self, cluster: ExternalCluster) -> None:
         """Connect the clients to external programs."""
         await self.clients.connect_external(cluster.system, cluster.network.routes[CLIENTS])
+
+    def trace_requests(self) -> AbstractContextManager[None]:
+        """Return a context in which the clients describe their requests in `trace`."""
+        from weaklink.harness.base.request_trace import collect_trace
+
+        return collect_trace(self.trace)
 
     def start_clock(self, origin: Nanos) -> None:
         """Start the run's clock at the monotonic time `origin`."""

@@ -37,7 +37,7 @@ from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import TRACE_F, Op, observation
 from weaklink.harness.injection.chain_guard import make_data_guard
 from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
 
@@ -82,7 +82,7 @@ class LiveDriver:
             return _run_in_thread(loop, run, None if is_sandboxed else directory)
 
     def _select_run_class(self, config: DriverConfig) -> type[LiveRun]:
-        return LiveRun
+        return TracingRun if config.traces_requests else LiveRun
 
 
 class LiveRun:
@@ -291,6 +291,34 @@ class LiveRun:
         error = context.get("exception") or RuntimeError(context["message"])
         if not self._finished.done():
             self._finished.set_exception(error)
+
+
+class TracingRun(LiveRun):
+    """A run that records each request and response before the event to which it led."""
+
+    async def _run_until_stop(self) -> None:
+        with self._environment.trace_requests():
+            await self._run_traced()
+
+    async def _run_traced(self) -> None:
+        await super()._run_until_stop()
+
+    async def _cancel_work(self) -> None:
+        self._record_trace()  # The requests that led to an error.
+        await super()._cancel_work()
+
+    def _on_completion(self, op: Op) -> None:
+        self._record_trace()
+        super()._on_completion(op)
+
+    def _on_observation(self, op: Op) -> None:
+        self._record_trace()
+        super()._on_observation(op)
+
+    def _record_trace(self) -> None:
+        while self._environment.trace:
+            event = observation(TRACE_F, self._environment.trace.pop(0))
+            self._interpreter.on_observation(event, self._clock.now())
 
 
 def _run_in_thread(

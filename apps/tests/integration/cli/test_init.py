@@ -11,12 +11,12 @@ import pytest
 import yaml
 
 from weaklink.apps.cli.init import init_plan
-from weaklink.apps.services.building.smoke import SmokeStep
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.cli.commands.smoke import format_advice
 from weaklink.harness.cli.main import main
 from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.smoke import SmokeStep
 
 SERVER = """
 import sys

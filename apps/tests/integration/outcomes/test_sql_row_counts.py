@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.apps.services.building.smoke import make_smoke_plan, run_smoke
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
+from weaklink.harness.runner.smoke import make_smoke_plan, run_smoke
 
 
 @pytest.mark.real
