@@ -18,6 +18,9 @@ BUILD_SYSTEMS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
 import weaklink.harness.drivers.live.hosts.remote_agent
+from weaklink.harness.drivers.live import faketime, host_files, port_reservation
+from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp
+from weaklink.harness.drivers.live.hosts import capability_probe, ssh_nat
 from weaklink.harness.runner.building import components
 from weaklink.harness.contracts.driver import SystemSpec
 for system in sys.argv[1:]:
@@ -61,6 +64,26 @@ def test_bare_python_runs_nodes_from_the_archives(
         text=True,
     )
     assert process.returncode == 0, process.stderr
+
+
+def test_only_dask_workers_get_optional_packages_and_nobody_gets_their_tests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("harness/a.py", "extra/a.py", "extra/plans/a.yaml", "extra/tests/a.py"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    (tmp_path / "removed").symlink_to("nowhere")
+    monkeypatch.setattr(code_archive, "_PACKAGE_DIR", tmp_path)
+    monkeypatch.setattr(code_archive, "_is_user_module", lambda _: False)
+
+    def list_files(archive: code_archive.CodeArchive) -> set[str]:
+        paths = [path for _, path in archive.files if path.is_relative_to(tmp_path)]
+        return {str(path.relative_to(tmp_path)) for path in paths}
+
+    for_agents = list_files(code_archive.build_agent_archives("raft")[1])
+    assert for_agents == {"harness/a.py"}
+    for_workers = list_files(code_archive.build_full_archive())
+    assert for_workers == {"harness/a.py", "extra/a.py", "extra/plans/a.yaml"}
 
 
 def test_archive_name_is_derived_from_content(

@@ -19,16 +19,17 @@ from weaklink.harness.base.plugins import SEEDED_BUGS_DIR
 from weaklink.harness.base.project_imports import resolve_module_name
 
 PROJECT_PACKAGE = "weaklink"
-# Parts of the package that nodes and agents never import.
-EXCLUDED_DIRECTORIES = ("checker", "workloads", "plans", "harness/report/templates")
+# The parts of the package that nodes and agents may import.
+AGENT_PARTS = ("__init__.py", "bench", "harness", "nemesis", "systems")
+TEMPLATES_PREFIX = f"{PROJECT_PACKAGE}/harness/report/templates/"
 # In a checkout, an optional package has these directories next to its code.
 DEVELOPMENT_DIRECTORIES = ("bench", "docs", "tests")
-_PACKAGE_DIR = Path(__file__).absolute().parents[4]
 # These are specific to a Python version and a platform.
 COMPILED_PACKAGES = ("msgspec", "uvloop")
 # These are not needed at run time. The checker does read its .pxd file, to find its extensions.
 EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxi")
 SITE_DIRECTORY_NAMES = {"site-packages", "dist-packages"}  # Where pip installs packages.
+_PACKAGE_DIR = Path(__file__).absolute().parents[4]
 _ZIP_TIMESTAMP = (1980, 1, 1, 0, 0, 0)
 
 
@@ -57,8 +58,11 @@ def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
         UserError: If a module cannot be found.
     """
     packages = [file for name in COMPILED_PACKAGES for file in _module_files(name)]
-    excluded = tuple(f"{PROJECT_PACKAGE}/{directory}/" for directory in EXCLUDED_DIRECTORIES)
-    project = [(name, path) for name, path in _project_files() if not name.startswith(excluded)]
+    project = [
+        (name, path)
+        for name, path in _project_files()
+        if name.split("/")[1] in AGENT_PARTS and not name.startswith(TEMPLATES_PREFIX)
+    ]
     if ":" in system:
         project += _user_module_files(resolve_module_name(system.partition(":")[0]))
     return _make_archive("packages", packages), _make_archive("project", project)
