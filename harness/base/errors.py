@@ -33,6 +33,7 @@ class ErrorFields(TypedDict, total=False):
         node: The node or job that failed.
         host: The host on which the error occurred.
         program: The program, library or file that is missing or that failed.
+        library: The PyPI package that is missing.
         operation: The name of the client operation that failed.
         path: The file that contains the error.
         line: The line in `path`, starting at 1.
@@ -53,6 +54,7 @@ class ErrorFields(TypedDict, total=False):
     node: str
     host: str
     program: str
+    library: str
     operation: str
     path: str
     line: int
