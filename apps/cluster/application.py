@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import sys
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from functools import cached_property
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
@@ -48,6 +49,12 @@ class ApplicationCluster(InterceptingCluster):
             self._restored_directory = config.checkpoint_store / config.restored_checkpoint
             self._launcher.is_restored = True
             self._skips_setup = True
+
+    def find_gaps(self) -> Sequence[Gap]:
+        gaps = super().find_gaps()
+        if self._config.session:  # A sweep lists an unused stub in its coverage table.
+            return [gap for gap in gaps if gap.code is not GapCode.STUB_NOT_CALLED]
+        return gaps
 
     async def open(self) -> None:
         if self._config.checkpoint_store:

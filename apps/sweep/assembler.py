@@ -9,9 +9,9 @@ from weaklink.apps.plan_sections import get_session, has_command
 from weaklink.apps.services.building.assembler import ApplicationAssembler
 from weaklink.apps.services.building.checkers import ApplicationCheckerBuilder
 from weaklink.apps.services.building.workload_builder import get_python_declarations
+from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
 from weaklink.apps.sweep.effects.checker import EffectChecker
 from weaklink.apps.sweep.scenario.session import add_session
-from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 
@@ -25,7 +25,7 @@ class SessionCheckerBuilder(ApplicationCheckerBuilder):
         assert session is not None
 
         checkers = self._build_data_checkers() if session.applies_checks else {}
-        checkers["faults-applied"] = FaultsAppliedChecker(["step"], required=False)
+        checkers["faults-applied"] = StepFaultsAppliedChecker(["step"], required=False)
         if session.applies_checks:
             names = [name for name in plan.checkers if name != "availability"]
             self._add_named_checkers(checkers, names if has_command(plan) else ["stats", *names])

@@ -4,24 +4,16 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import StepEffect
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
-from weaklink.checker.run.disruptions import MIN_FAILURES
-from weaklink.checker.run.recovery import (
-    ALL_REQUESTS,
-    Disruption,
-    RecoveryAnalysis,
-    RequestGroup,
-    Symptom,
-)
+from weaklink.checker.run.recovery import ALL_REQUESTS, Disruption, RecoveryAnalysis, RequestGroup
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_fault_intervals,
@@ -40,24 +32,14 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_duration, pars
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import AFFECTED_REQUEST_F
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
-_MORE_REQUESTS_REMEDY = (
+MORE_REQUESTS_REMEDY = (
     "Leave more time before the first fault and after the last, for example with `at: 5s` and "
     "`duration: 1s` on the fault and `time_limit: 60s` in the plan. If an operation is rare, "
     "increase its `weight` or the plan's `rate`."
-)
-_ROLLBACK_REMEDY = (
-    "The new version may be broken. To find out, give the upgrade only a time, such as `at: 5s`, "
-    "so that it is not rolled back. If the version starts slowly, increase the `duration`."
-)
-_BASELINE_REMEDY = (
-    "A fault has probably done lasting damage. If these errors also occur without faults, let "
-    "the run show that, with `at: 30s` on the first fault and `time_limit: 60s` in the plan."
 )
 
 
@@ -74,10 +56,6 @@ class AvailabilityChecker:
         allow_late_recovery: Whether a recovery after `recovery_time` is only a warning.
         may_end_early: Whether the run is meant to end without requests after the last fault.
             Otherwise that is a gap.
-        has_custom_operations: Whether the user defines the operations.
-        is_python: Whether they are written in Python. This selects the remedies.
-        has_lasting_faults: Whether a fault may cause a long backoff or timeout. If late recovery is
-            allowed, a disruption is then permanent only after ten minutes.
     """
 
     name = "availability"
@@ -90,9 +68,6 @@ class AvailabilityChecker:
         *,
         allow_late_recovery: bool = True,
         may_end_early: bool = False,
-        has_custom_operations: bool = False,
-        is_python: bool = False,
-        has_lasting_faults: bool = False,
     ) -> None:
         self._max_outage = None if max_outage is None else parse_duration(max_outage)
         self._recovery_time = (
@@ -101,9 +76,6 @@ class AvailabilityChecker:
         self._placement = placement
         self._allow_late_recovery = allow_late_recovery
         self._may_end_early = may_end_early
-        self._has_lasting_faults = has_lasting_faults
-        self._has_custom_operations = has_custom_operations
-        self._is_python = is_python
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the system recovered from faults, and that no outage was too long.
@@ -119,8 +91,7 @@ class AvailabilityChecker:
         - `without_ok`: the median and longest outage for each kind of fault and target.
         - `recovery_ns`: the time from the end of the last fault until the system had recovered.
         - `evidence`, `warning`: human-readable remarks about the recovery time.
-        - `unserved`: if the check passes a built-in workload, the number of unserved requests for
-          each excuse.
+        - `unserved`: if the check passes, the number of unserved requests for each excuse.
         """
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         if not ok_times:
@@ -172,10 +143,12 @@ class AvailabilityChecker:
         doubt = self._check_sparse_failures(calls, started, data)
         if isinstance(outcome, Gap):
             return replace(result_from_violations(history, [], data, doubt), gaps=(outcome,))
-        # `OperationAssertionChecker` counts the errors of custom operations.
-        if not outcome and self._recovery_time and not self._has_custom_operations:
-            data["unserved"] = analysis.count_excuses()
+        if not outcome and self._recovery_time:
+            self._count_unserved(analysis, data)
         return result_from_violations(history, [], data, outcome or doubt)
+
+    def _count_unserved(self, analysis: RecoveryAnalysis, data: dict[str, Any]) -> None:
+        data["unserved"] = analysis.count_excuses()
 
     def _check_sparse_failures(
         self, calls: Sequence[Call], started: Nanos, data: dict[str, Any]
@@ -255,20 +228,12 @@ class AvailabilityChecker:
             return None
         if recovery_ns is None:
             reason = "no request was served after the last fault"
-            return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
+            return self._report_gap(reason, MORE_REQUESTS_REMEDY, data)
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
         is_late = any(found.is_overdue for found in analysis.disruptions)
-        if self._has_custom_operations and (self._allow_late_recovery or not is_late):
-            if problem := next(self._find_lasting_damage(analysis), None):
-                return problem
-            if names := analysis.list_unresolved():
-                reason = (
-                    f"too few requests followed the errors of `{names[0]}` that a fault excuses"
-                )
-                return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
         if names := analysis.list_unserved_operations():
             reason = f"no `{names[0]}` succeeded after the last fault"
-            return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
+            return self._report_gap(reason, MORE_REQUESTS_REMEDY, data)
 
         data["recovery_ns"] = recovery_ns
         bound = "at most " if analysis.is_upper_bound() else ""
@@ -276,8 +241,6 @@ class AvailabilityChecker:
         verb = "service resumed" if final_failures else "recovered"
         data["evidence"] = f"{verb} {bound}{duration} after the last fault"
         data["evidence"] += _describe_slow_healing(history, analysis.faults_end) + final_failures
-        if self._has_lasting_faults:
-            data["evidence"] += _describe_silence(history)
         if not is_late:
             return None
         message = f"{verb} after {duration}, over the limit of {format_duration(limit)}"
@@ -301,48 +264,31 @@ class AvailabilityChecker:
     ) -> Violation | Finding | Gap:
         """Report the losses of service that had not ended when the run did."""
         if refusing := analysis.list_refusing_nodes():
-            return _explain_outage_after_corruption(_describe_disruption(ongoing[0]), refusing)
+            return explain_outage_after_corruption(describe_disruption(ongoing[0]), refusing)
         if overdue := [disruption for disruption in ongoing if disruption.is_overdue]:
-            watched = max(call.end_time for call in history.calls) - analysis.faults_end
-            if not (self._has_lasting_faults and faults):
-                return _explain_permanent_disruption(overdue, analysis.faults_end)
-            if self._allow_late_recovery and watched < SIMULATED_MAX_DELAY:
-                return _explain_hang(overdue[0], watched)
-            return _explain_permanent_disruption(overdue, analysis.faults_end, watched)
-        if self._has_custom_operations:
-            for problem in self._find_lasting_damage(analysis):
-                if isinstance(problem, Violation):
-                    return problem
-        if _is_held_by_delay(ongoing[0], analysis):
-            return _explain_pending_delays(ongoing[0], analysis)
-        finding = _explain_undecided_disruption(ongoing[0])
+            return self._explain_overdue(history, faults, analysis, overdue)
+        return self._explain_undecided(faults, analysis, ongoing[0])
+
+    def _explain_overdue(
+        self,
+        history: History,
+        faults: Sequence[FaultInterval],
+        analysis: RecoveryAnalysis,
+        overdue: Sequence[Disruption],
+    ) -> Violation | Finding:
+        """Report the ongoing disruptions that have outlasted the recovery time."""
+        return explain_permanent_disruption(overdue, analysis.faults_end)
+
+    def _explain_undecided(
+        self, faults: Sequence[FaultInterval], analysis: RecoveryAnalysis, found: Disruption
+    ) -> Violation | Finding:
+        """Report an ongoing disruption that may yet have ended in time."""
+        if _is_held_by_delay(found, analysis):
+            return _explain_pending_delays(found, analysis)
+        finding = _explain_undecided_disruption(found)
         if not faults:
             return replace(finding, remedy="Increase --time-limit, to see whether service resumes.")
         return finding
-
-    def _find_lasting_damage(
-        self, analysis: RecoveryAnalysis
-    ) -> Iterator[Violation | Finding | Gap]:
-        """Yield the signs that custom operations recovered only in part, the most serious first."""
-        changes = analysis.find_lasting_changes(allow_late_recovery=self._allow_late_recovery)
-        gaps = []
-        for found in sorted(changes, key=lambda change: change.symptom.value):
-            message = _describe_change(found)
-            undeclared = [op for op in found.failures if not op.declared]
-            evidence = min(len(undeclared), analysis.count_earlier_requests(found.group.f))
-            if found.symptom is Symptom.ERRORS_UNTIL_ROLLBACK:
-                yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
-            elif found.symptom is not Symptom.NEW_ERRORS:
-                yield _explain_rejection(found, is_python=self._is_python)
-            elif self._allow_late_recovery or evidence < MIN_FAILURES:
-                if len(undeclared) < len(found.failures):  # Another checker has the undeclared.
-                    gaps.append(Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY))
-            elif refusing := analysis.list_refusing_nodes():
-                yield _explain_outage_after_corruption(message, refusing)
-            else:
-                rule = ConsistencyRule(FindingCode.RECOVERED_PARTLY, "lasting errors", message)
-                yield Violation(rule, message, fields={"time_ns": undeclared[0].time})
-        yield from gaps
 
     def _report_gap(self, reason: str, remedy: str, data: dict[str, Any]) -> Gap | None:
         data["evidence"] = f"not checked, because {reason}"
@@ -385,26 +331,7 @@ def _describe_slow_healing(history: History, faults_end: Nanos) -> str:
     return ""
 
 
-def _describe_change(found: Disruption) -> str:
-    group = found.group
-    count = len(found.failures)
-    code = found.failures[-1].code
-    if found.symptom is Symptom.ONLY_REJECTED:
-        since = format_duration(found.failures[0].time)
-        values = f" for {_describe_old_values(group)}" if group.key else ""
-        return f"since {since}, `{group.f}` has only been rejected{values} ({count:,} x {code})"
-    period = {
-        Symptom.NEW_ERRORS: "after the recovery time",
-        Symptom.REJECTED_BY_UPGRADE: "after the upgrade",
-        Symptom.ERRORS_UNTIL_ROLLBACK: "between the upgrade and its rollback",
-    }[found.symptom]
-    return (
-        f"{count:,} of {found.attempts:,} `{group.f}` operations {period} got an error that none "
-        f"got before the faults, such as {code}"
-    )
-
-
-def _describe_disruption(found: Disruption) -> str:
+def describe_disruption(found: Disruption) -> str:
     """Describe a loss of service, as in "no write succeeded after 3 s".
 
     `found` identifies the affected requests, and when they were last served.
@@ -418,7 +345,7 @@ def _describe_disruption(found: Disruption) -> str:
         served = found.attempts - len(found.failures)
         return f"only {served} of {found.attempts} {requests} were served {since}"
     if group.created_before is not None:
-        return f"no {group.f} succeeded {since} for {_describe_old_values(group)}"
+        return f"no {group.f} succeeded {since} for {describe_old_values(group)}"
     subject = group.f or "operation"
     if group.key:
         subject += f" of key {group.key}"
@@ -428,11 +355,11 @@ def _describe_disruption(found: Disruption) -> str:
     return f"clients at {group.node} got {outcome} {since}"
 
 
-def _describe_old_values(group: RequestGroup) -> str:
+def describe_old_values(group: RequestGroup) -> str:
     return f"any {group.key} from before the fault at {format_duration(group.created_before or 0)}"
 
 
-def _explain_permanent_disruption(
+def explain_permanent_disruption(
     disruptions: Sequence[Disruption], faults_end: Nanos, watched: Nanos = 0
 ) -> Violation:
     """Return the violation to report when the system permanently stopped serving.
@@ -474,7 +401,7 @@ def _explain_permanent_disruption(
         "served": found.attempts - len(found.failures),
         "after_faults": bool(faults_end),
     }
-    message = _describe_disruption(found)
+    message = describe_disruption(found)
     name = "never recovered" if faults_end else "stopped working"
     context = (
         f"the last fault ended at {format_duration(faults_end)}"
@@ -487,27 +414,6 @@ def _explain_permanent_disruption(
     return Violation(rule, f"{message}, though {context}", fields=fields)
 
 
-def _explain_hang(found: Disruption, watched: Nanos) -> Finding:
-    return FindingCode.HANG_WITHOUT_LIMIT.finding(
-        f"{_describe_disruption(found)}; the run watched for {watched // SECOND} s after the "
-        "fault, but a backoff or timeout may be longer",
-        remedy="To make this a violation, declare the longest acceptable time, as in "
-        "`recovery_time: 60s` in the plan.",
-    )
-
-
-def _describe_silence(history: History) -> str:
-    if not any(history.observations(AFFECTED_REQUEST_F)):
-        return ""
-    from weaklink.apps.intercept.request_faults import find_affected_requests
-
-    affected = find_affected_requests(history.ops)
-    times = [request.time for request in affected if request.effect is StepEffect.SILENCE]
-    if not times:
-        return ""
-    return f"; watched a silent connection for {(history.end_time - times[-1]) // SECOND} s"
-
-
 def _explain_undecided_disruption(found: Disruption) -> Finding:
     """Return the finding for a loss of service that may or may not be permanent.
 
@@ -515,9 +421,9 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
     requests to prove a violation.
     """
     return FindingCode.RECOVERY_NOT_OBSERVED.finding(
-        f"{_describe_disruption(found)}, but the run has too few requests to tell whether that is "
+        f"{describe_disruption(found)}, but the run has too few requests to tell whether that is "
         "permanent",
-        remedy=_MORE_REQUESTS_REMEDY,
+        remedy=MORE_REQUESTS_REMEDY,
         operations=found.group.f or None,
         node=found.group.node or None,
         key=found.group.key or None,
@@ -530,7 +436,7 @@ def _explain_pending_delays(found: Disruption, analysis: RecoveryAnalysis) -> Fi
     needed_s = math.ceil((analysis.delays_end - analysis.faults_end + MIN_RECOVERY_TIME) / SECOND)
     return replace(
         _explain_undecided_disruption(found),
-        message=f"{_describe_disruption(found)}, but the delay outlasts its healing: messages or "
+        message=f"{describe_disruption(found)}, but the delay outlasts its healing: messages or "
         f"syncs were held until {format_duration(analysis.delays_end)}",
         remedy=f"Shorten the fault's `delay`, or wait for it with `recovery_time: {needed_s}s`.",
     )
@@ -541,35 +447,20 @@ def _explain_idle_node(found: Disruption) -> Gap:
     node = found.group.node
     return Gap(
         GapCode.NODE_NOT_SERVING,
-        f"{_describe_disruption(found)} (last error: {found.failures[-1].code}), and the run does "
+        f"{describe_disruption(found)} (last error: {found.failures[-1].code}), and the run does "
         f"not show whether {node} is meant to serve while other nodes do",
         f"Look for the cause in the log of {node}. If only the leader serves, have the client "
         "report a follower's refusal with the error `not-leader`.",
     )
 
 
-def _explain_outage_after_corruption(symptom: str, nodes: Sequence[str]) -> Finding:
+def explain_outage_after_corruption(symptom: str, nodes: Sequence[str]) -> Finding:
     names = ", ".join(nodes)
     return FindingCode.OUTAGE_AFTER_CORRUPTION.finding(
         f"{symptom}, possibly because {names} refused to use damaged files",
         remedy=f"If the system should work without {names}, this is a bug. Otherwise, add "
         "`allow_outage: true` to the `corrupt-file` fault.",
         nodes=list(nodes),
-    )
-
-
-def _explain_rejection(found: Disruption, *, is_python: bool) -> Finding:
-    """Return the finding that asks whether a lasting rejection is a normal answer."""
-    from weaklink.checker.run.operation_remedies import suggest_remedy
-
-    return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
-        _describe_change(found),
-        remedy=suggest_remedy(
-            FindingCode.RECOVERY_NOT_OBSERVED, found.failures[-1], is_python=is_python
-        ),
-        operation=found.group.f,
-        key=found.group.key or None,
-        time_ns=found.failures[0].time,
     )
 
 

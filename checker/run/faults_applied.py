@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
@@ -20,14 +19,9 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, find_fault_kind, resolve_count
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
-
-if TYPE_CHECKING:
-    from weaklink.apps.intercept.request_faults import BrokenConnection
-
 
 INSTALLED = "installed"
 
@@ -126,20 +120,7 @@ class FaultsAppliedChecker:
         if problems and self._required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
-        if "step" not in self._expected_kinds:
-            return CheckResult(Verdict.VALID, None, data)
-        from weaklink.apps.intercept.request_faults import find_open_broken_connections
-
-        kept = find_open_broken_connections(history.ops)
-        return CheckResult(Verdict.VALID, None, data, gaps=tuple(map(_make_connection_gap, kept)))
-
-
-def _make_connection_gap(kept: BrokenConnection) -> Gap:
-    return Gap(
-        GapCode.BROKEN_CONNECTION_KEPT,
-        f"{kept.source} never closed its {kept.error} connection to {kept.target}",
-        "It will fail again whenever a pool hands it out. Discard connections after this error.",
-    )
+        return CheckResult(Verdict.VALID, None, data)
 
 
 def _check_overlap(history: History, faults: Sequence[FaultInterval]) -> Finding | None:

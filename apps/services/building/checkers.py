@@ -11,8 +11,10 @@ from weaklink.apps.plan_sections import (
     has_user_class,
 )
 from weaklink.apps.services.building.workload_builder import list_properties
+from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.checkers.properties import PropertyChecker
+from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.client.op_templates import parse_login
@@ -23,6 +25,9 @@ from weaklink.harness.runner.building.plan_builder import CheckablePlan
 
 class ApplicationCheckerBuilder(CheckerBuilder):
     """Adds the checks of the plan's own operations and properties."""
+
+    _faults_checker_class = StepFaultsAppliedChecker
+    _availability_checker_class = ApplicationAvailabilityChecker
 
     def _build_evidence_checker(self) -> Checker:
         plan = self._plan

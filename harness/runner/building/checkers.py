@@ -36,6 +36,9 @@ class CheckerBuilder:
         reports_state: Whether nodes report their final state, which the convergence check needs.
     """
 
+    _faults_checker_class = FaultsAppliedChecker
+    _availability_checker_class = AvailabilityChecker
+
     def __init__(self, built: CheckablePlan, *, reports_state: bool) -> None:
         self._built = built
         self._plan = built.plan
@@ -46,7 +49,7 @@ class CheckerBuilder:
         """Return the checkers by name, in the order in which they are reported."""
         plan = self._plan
         checkers = self._build_workload_checkers() | self._build_data_checkers()
-        checkers["faults-applied"] = FaultsAppliedChecker(
+        checkers["faults-applied"] = self._faults_checker_class(
             [fault_kind(fault.name) for fault in plan.nemesis],
             required=plan.thresholds.all_faults_applied,
             requires_overlap=True,
@@ -107,7 +110,7 @@ class CheckerBuilder:
         plan = self._plan
         must_recover = not (self._built.may_destroy_data or self._allows_outage)
         return partial(
-            AvailabilityChecker,
+            self._availability_checker_class,
             max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
             recovery_time=plan.final_read_delay if must_recover else None,
             placement=ClientPlacement(self._built.nodes, plan.concurrency),

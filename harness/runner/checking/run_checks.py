@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from weaklink.apps.plan_sections import get_session
 from weaklink.checker.run import node_reports
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
@@ -12,7 +11,7 @@ from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.runner.driving import FinishedRun, has_forbidden_patterns
@@ -63,9 +62,7 @@ def _find_gaps(run: FinishedRun, suite: CheckSuite, performed_checks: set[str]) 
     """Return what the run should have checked, but did not."""
     gaps = list(run_gaps.find_unchecked_reads(run.plan, run.history))
     if run.is_complete:
-        # A sweep lists an unused stub in its coverage table.
-        excused = GapCode.STUB_NOT_CALLED if get_session(run.plan) else None
-        gaps += (gap for gap in run.driver_result.gaps if gap.code is not excused)
+        gaps += run.driver_result.gaps
         gaps += run_gaps.find_skipped_checks(run.plan, performed_checks)
     elif run.driver_result.stop_reason:
         gaps.append(run_gaps.make_abandoned_gap(run.driver_result.stop_reason))

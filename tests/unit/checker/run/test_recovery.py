@@ -243,61 +243,6 @@ def test_run_without_requests_after_the_fault_has_a_gap(
     assert [gap.code for gap in gaps] == ([] if may_end_early else ["recovery-not-checked"])
 
 
-def check_orders(fails: Callable[[int], bool], end: int = END_MS, **fields: Any) -> CheckResult:
-    """Check a custom operation that fails with `fields` at the times that `fails` selects."""
-    rows: list[list[Any]] = [
-        fault_op(KILL_MS - 1, "kill", fault="kill", state="installed", targets=["n2"]),
-        fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
-    ]
-    for at in range(50, end, 100):
-        value = {"id": at}
-        outcome = ("fail", "order", value, fields) if fails(at) else ("ok", "order", value)
-        rows.append([(at, 0, "invoke", "order", value), (at + 9, 0, *outcome)])
-    checker = AvailabilityChecker(has_custom_operations=True)
-    return checker.check(build_history(*rows), UnlimitedBudget())
-
-
-@pytest.mark.parametrize("error", ["status-409", "status-503", "anything"])
-@pytest.mark.parametrize(
-    ("since", "fields", "verdict"),
-    [
-        (KILL_MS, {"served": False}, "invalid"),
-        (KILL_MS, {"served": True}, "unknown"),
-        (KILL_MS, {"served": True, "declared": True}, "valid"),
-        (KILL_MS - 500, {"served": True}, "unknown"),
-        (RESTART_MS + 500, {"served": True}, "unknown"),
-    ],
-)
-def test_verdict_follows_the_client_and_ignores_the_error_code(
-    error: str, since: int, fields: Any, verdict: str
-) -> None:
-    result = check_orders(lambda at: at > since, error=error, **fields)
-    assert result.verdict == verdict and not result.gaps and "warning" not in result.data
-
-
-def test_rare_rejection_that_becomes_the_only_answer_is_a_question() -> None:
-    result = check_orders(lambda at: at == 950 or at > KILL_MS, error="status-404", served=True)
-    assert result.has_code("operation-response-unclassified")
-
-
-@pytest.mark.parametrize(("end", "has_gap"), [(8000, True), (10_000, False)])
-def test_error_after_service_resumed_needs_requests_after_the_window(
-    end: int, has_gap: bool
-) -> None:
-    assert bool(check_orders(lambda at: at == 5050, end, served=False).gaps) == has_gap
-    assert not check_orders(lambda at: KILL_MS < at < 5050, end, served=False).gaps
-
-
-@pytest.mark.parametrize(
-    ("error", "verdict"),
-    [("invalid-statement", "invalid"), ("not-leader", "invalid"), ("constraint-violated", "valid")],
-)
-def test_history_without_served_flags_is_classified_by_error_codes(
-    error: str, verdict: str
-) -> None:
-    assert check_orders(lambda at: at > 5000, error=[error, "message"]).verdict == verdict
-
-
 def test_rare_requests_to_a_new_leader_are_no_outage() -> None:
     def respond(at: int, node: str, f: str) -> Any:
         if node != ("n1" if at < KILL_MS else "n3"):

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from tests.support.fakes.model_server import DEFECTS, run_model
 from tests.support.seeds import Seeds
-from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
@@ -72,95 +72,19 @@ def test_clients_continue_beyond_the_window_if_a_pool_may_hide_a_broken_connecti
     assert 10 * SECOND < history.end_time - LAST_RESTART < 16 * SECOND
 
 
-NODES = ("n1", "n2", "n3")
-DEFECTS = ("down", "operation", "node", "operation at node", "key", "trickle")
-CUSTOM_DEFECTS = ("rare errors", "jam")
-
-
-class ModelServer:
-    """A server that is killed once. Whether it recovers is known: it does unless it has a defect.
-
-    A correct server may start slowly, restart slowly, serve only at its leader, lose some requests
-    all the time, and reject some writes.
-    """
-
-    def __init__(self, rng: Random, defect: str, *, is_custom: bool) -> None:
-        self._rng = rng
-        self._defect = defect
-        self._started = rng.choice((0, SECOND))
-        self.killed = rng.randint(6, 8) * SECOND
-        self.restarted = self.killed + rng.randint(1, 3) * SECOND
-        self._ready = self.restarted + rng.choice((0, 1, 3, 12)) * SECOND
-        self._jammed = rng.randrange(3 * SECOND, self.restarted)
-        self._loss = 0 if is_custom else rng.choice((0, 0.03))
-        self._conflicts = rng.choice((0, 0.3)) if is_custom else 0
-        self._has_leader = (
-            not is_custom and defect in ("", "down", "operation") and rng.random() < 0.4
-        )
-        self._requests = 0
-
-    def respond(self, op: Op, node: str) -> Op:
-        self._requests += 1
-        is_hit = {
-            "down": True,
-            "operation": op.f == "write",
-            "node": node == "n2",
-            "operation at node": (op.f, node) == ("write", "n2"),
-            "key": op.key == 1,
-            "trickle": self._rng.random() < 0.85,
-            "rare errors": self._requests % 10 == 0,
-        }.get(self._defect, False)
-        if op.time < self._started or self.killed <= op.time < self._ready:
-            return fail(op, "unavailable", served=False)
-        if (is_hit and op.time >= self._ready) or self._rng.random() < self._loss:
-            return fail(op, "status-500", served=False)
-        if self._has_leader and node != ("n1" if op.time < self.killed else "n3"):
-            return fail(op, "not-leader", served=False)
-        is_jammed = self._defect == "jam" and op.time >= self._jammed
-        if op.f == "write" and (is_jammed or self._rng.random() < self._conflicts):
-            return fail(op, "status-409", served=True)
-        return ok(op, op.value)
-
-
 def judge_model(seed: int, defect: str) -> set[str]:
-    """Run clients for as long as the watcher asks, and return the verdicts and the gaps."""
-    rng = Random(seed)
-    is_custom = defect in CUSTOM_DEFECTS or rng.random() < 0.5
-    server = ModelServer(rng, defect, is_custom=is_custom)
-    placement = ClientPlacement(NODES, rng.randint(3, 5))
-    depth = SampleDepth.FULL if is_custom else SampleDepth.NODES
-    watcher = RecoveryWatcher(placement, 5 * SECOND, depth)
-    faults = {server.killed: ("kill", "installed"), server.restarted: ("start", "healed")}
-    time_limit = server.restarted + rng.choice((0, 2, 10)) * SECOND
-    events: list[Op] = []
-    for now in range(0, time_limit + 30 * SECOND, rng.choice((25, 40)) * MS):
-        if now > time_limit and not watcher.needs_requests(now):
-            break
-        if now in faults:
-            op = Op(-1, now, NEMESIS, INFO, faults[now][0], {})
-            done = replace(op, value={"state": faults[now][1]})
-        else:
-            process = rng.randrange(placement.threads)
-            f = rng.choice(("read", "write"))
-            op = invoke(f, {} if is_custom else 1, process=process, time=now, key=rng.randrange(3))
-            done = server.respond(op, NODES[process % 3])
-        for event in (op, done):
-            events.append(replace(event, index=len(events)))
-            watcher.record(events[-1])
-    history = History(events)
-    checker = AvailabilityChecker(placement=placement, has_custom_operations=is_custom)
-    results = [checker.check(history, UnlimitedBudget())]
-    if defect in ("", "rare errors") and is_custom:
-        results.append(OperationAssertionChecker({}).check(history, UnlimitedBudget()))
-    return {result.verdict for result in results} | {gap.code for gap in results[0].gaps}
+    """Return the verdict and the gaps of a run with built-in operations."""
+    history, placement = run_model(seed, defect, is_custom=False)
+    result = AvailabilityChecker(placement=placement).check(history, UnlimitedBudget())
+    return {result.verdict, *(gap.code for gap in result.gaps)}
 
 
 def test_correct_model_server_passes(seeds: Seeds) -> None:
-    for seed in seeds(12):
+    for seed in seeds(6):
         assert judge_model(seed, "") == {"valid"}
 
 
-@pytest.mark.parametrize("defect", [*DEFECTS, *CUSTOM_DEFECTS])
+@pytest.mark.parametrize("defect", DEFECTS)
 def test_broken_model_server_never_passes(defect: str, seeds: Seeds) -> None:
-    for seed in seeds(2):
-        assert ("invalid" if defect in DEFECTS else "unknown") in judge_model(seed, defect)
+    for seed in seeds(1):
+        assert "invalid" in judge_model(seed, defect)

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.support.builders.histories import build_history, fault_op
+from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.run.availability import AvailabilityChecker
 
 KILL_MS = 3000
 RESTART_MS = 4000
@@ -56,7 +56,7 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
             for order in created:
                 cancelled.add(order)
                 send(at + 10, "cancel", {"order_id": order})
-    checker = AvailabilityChecker(has_custom_operations=True)
+    checker = ApplicationAvailabilityChecker(has_custom_operations=True)
     return checker.check(build_history(*rows), UnlimitedBudget()).verdict.value
 
 

@@ -1,0 +1,30 @@
+"""Check what `step` faults have left behind."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from weaklink.apps.intercept.request_faults import BrokenConnection, find_open_broken_connections
+from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.history.history import History
+
+
+class StepFaultsAppliedChecker(FaultsAppliedChecker):
+    """Also reports a gap for each connection that a `step` fault broke, and that is still open."""
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        result = super().check(history, budget)
+        if result.verdict != Verdict.VALID or "step" not in self._expected_kinds:
+            return result
+        kept = find_open_broken_connections(history.ops)
+        return replace(result, gaps=tuple(map(_make_connection_gap, kept)))
+
+
+def _make_connection_gap(kept: BrokenConnection) -> Gap:
+    return Gap(
+        GapCode.BROKEN_CONNECTION_KEPT,
+        f"{kept.source} never closed its {kept.error} connection to {kept.target}",
+        "It will fail again whenever a pool hands it out. Discard connections after this error.",
+    )
