@@ -350,3 +350,9 @@ def test_unexpected_pass_is_explained_by_a_fault_that_was_never_due(tmp_path: Pa
     assert report.other_failures == ("faults-applied: unknown: TOO EARLY",)
     ruled_out = " ".join(report.ruled_out)
     assert "convergence" in ruled_out and "linearizable" not in ruled_out
+
+
+def test_damaged_recording_only_omits_the_steps(tmp_path: Path) -> None:
+    (tmp_path / "recording.json").write_text('{"steps": [')
+    report = write_failure_report(tmp_path, {"invariants": invalid_result("raft-vote-forgotten")})
+    assert report.summary and not report.steps
