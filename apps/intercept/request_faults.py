@@ -11,8 +11,9 @@ from msgspec import Struct
 from weaklink.apps.intercept.steps import RENAMED_EFFECTS, StepEffect, StepEvent, StepReached
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import AFFECTED_REQUEST_F, WATCH, Op, observation
+from weaklink.harness.history.op import WATCH, Op, observation
 
+AFFECTED_REQUEST_F = "http-fault"  # The `f` of events that record a request that a fault hit.
 BROKEN_CONNECTION_F = "broken-connection"
 # Marks a client's request that its operation declares as retried, so that a sweep repeats it.
 REPEATABLE_REQUEST_HEADER = "weaklink-repeatable"

@@ -27,7 +27,6 @@ DECLARATIONS_F = "declarations"  # The `f` of the event that lists Python operat
 STUB_CALL_F = "stub-call"  # The `f` of events that record a request to a stub service.
 TRACE_F = "trace"  # The `f` of a smoke run's events whose value is a line of the trace.
 SMOKE_RESULT_F = "smoke-result"  # Its value is a property's name, verdict, message and remedy.
-AFFECTED_REQUEST_F = "http-fault"  # The `f` of events that record a request that a fault hit.
 EVENT_LIMIT_F = "event-limit"  # The `f` of the event that records reaching `max_events`.
 NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
