@@ -92,7 +92,9 @@ def load_accepted(path: Path) -> AcceptedFile:
             return AcceptedFile()
         raise
     # Deleting the last entry of a list leaves its key without a value.
-    data = {key: [] if value is None else value for key, value in tree.to_builtins().items()}
+    data: dict[str, object] = {
+        key: [] if value is None else value for key, value in tree.to_builtins().items()
+    }
     try:
         accepted = convert_options(_choose_format(data), data)
     except OptionErrors as errors:
@@ -107,7 +109,7 @@ def load_accepted(path: Path) -> AcceptedFile:
 
 def _choose_format(keys: Collection[str]) -> type[AcceptedFile]:
     """Return the first format that has all the keys, or else the last, to report the others."""
-    for file_format in chain([AcceptedFile], ACCEPTED_FILE_FORMATS.values()):
+    for file_format in chain[type[AcceptedFile]]([AcceptedFile], ACCEPTED_FILE_FORMATS.values()):
         if set(keys).issubset(file_format.__struct_fields__):
             break
     return file_format
