@@ -1,0 +1,46 @@
+"""A smoke run shows the requests of a built-in workload."""
+
+from __future__ import annotations
+
+import sys
+
+from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.runner.smoke import make_smoke_plan, run_smoke
+
+SERVER = """
+import sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+values = dict()
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200 if self.path in values else 404)
+        self.end_headers()
+        self.wfile.write(values.get(self.path, b""))
+
+    def do_PUT(self):
+        values[self.path] = self.rfile.read(int(self.headers["Content-Length"]))
+        self.do_GET()
+
+HTTPServer((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
+"""
+REQUESTS = {
+    "read": {"get": "/{key}", "not_found_on": 404},
+    "write": {"put": "/{key}", "text": "{value}"},
+}
+
+
+def test_smoke_run_shows_a_request_of_each_operation() -> None:
+    command = [sys.executable, "-c", SERVER, "{address}", "{client}"]
+    services = {"store": {"command": command, "client": {"http": REQUESTS}}}
+    workload = {"name": "register", "keys": 1}
+    plan = {"system": {"services": services}, "workload": workload, "driver": "live"}
+
+    result = run_smoke(make_smoke_plan(load_built_plan(plan)))
+
+    assert result.exit_code == 0
+    assert {step.name: step.trace[0] for step in result.steps} == {
+        "read": "> GET /1",
+        "write": "> PUT /1",
+    }
