@@ -196,7 +196,8 @@ def test_functions_missing_from_conda_python_are_guarded() -> None:
 
 
 def test_every_module_has_a_docstring() -> None:
-    assert [path for path in FILES if not ast.get_docstring(ast.parse(path.read_text()))] == []
+    docstring = re.compile(r'(#.*\n|\n)*r?"""\s*[^\s"]')
+    assert [path for path in FILES if not docstring.match(path.read_text())] == []
 
 
 def test_wheel_and_editable_install_have_the_same_packages() -> None:
@@ -290,6 +291,7 @@ def test_modules_of_all_dependencies_are_reserved() -> None:
     assert not {name for name in missing if re.fullmatch(r"[A-Za-z]\w*(?<!__mypyc)", name)}
 
 
+@pytest.mark.slow
 def test_product_imports_are_declared() -> None:
     extras = PROJECT["optional-dependencies"].keys() - {"dev", "docs"}
     # Only pytest loads the plugin, so pytest is installed whenever the plugin is imported.
@@ -300,6 +302,7 @@ def test_product_imports_are_declared() -> None:
     ("directory", "extra"),
     [*((name, "dev") for name in TEST_DIRECTORIES), ("bench", "dev"), ("docs/site", "docs")],
 )
+@pytest.mark.slow
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
     local_modules = {"apps", "bench", "docs", "scripts", "tests"}
     local_modules.add("echo_system")  # See tests/support/standalone/.
@@ -361,6 +364,7 @@ EXTERNAL_PHRASES = {
 }
 
 
+@pytest.mark.slow
 def test_no_code_matches_on_text_that_weaklink_writes() -> None:
     paths = [*FILES, *(path for tree in TREES for path in tree.glob("bench/**/*.py"))]
     sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
@@ -384,12 +388,13 @@ def test_matching_on_own_text_is_detected(search: str) -> None:
 
 
 def test_infrastructure_errors_and_bundled_invariants_have_their_own_codes() -> None:
+    errors = ("InfrastructureError", "InvariantViolationError")
     calls = [
         (f"{path.relative_to(ROOT)}:{node.lineno}", {keyword.arg for keyword in node.keywords})
         for path in FILES
+        if any(f"{error}(" in path.read_text() for error in errors)
         for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Call)
-        and getattr(node.func, "id", "") in ("InfrastructureError", "InvariantViolationError")
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") in errors
     ]
     assert calls
     assert [location for location, keywords in calls if "code" not in keywords] == []

@@ -54,4 +54,4 @@ jobs:
         run: |
           WEAKLINK_TEST_WHEEL=$(ls build/wheels/*-cp311-*.whl)
           export WEAKLINK_TEST_WHEEL
-          .venv/bin/pytest --real --allowed-skips=.ci/allowed-skips tests/integration/release
+          .venv/bin/pytest --real --allowed-skips=.ci/allowed-skips tests/integration/release apps/tests/integration/release

@@ -21,23 +21,9 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.timeout(1800)]
 
 COMPILER_NAME = re.compile(r"(.*-)?(cc|gcc|clang|c89|c99|[cg]\+\+)(-.*)?")
-NATIVE_FEATURES = ("simulated C code and databases", "clock faults (databases)", "compiled kernels")
+NATIVE_FEATURES = ("clock faults (databases)", "compiled kernels")
 # The command of `make demo`.
 DEMO = ("run", "demo-zookeeper", "demo-craq", "--driver", "live")
-POSTGRES_PLAN = """
-system:
-  services:
-    db: {postgres: {setup: create table orders (id int primary key)}}
-workload:
-  operations:
-    order: {sql: "insert into orders values ({unique})"}
-properties:
-  - name: no order is lost
-    eventually: {sql: select id from orders, expect: {contains_each: "{order.unique}"}}
-time_limit: 2s
-rate: 20
-driver: sim
-"""
 
 
 class CleanEnvironment:
@@ -112,16 +98,13 @@ def wheel(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return path
 
 
-@pytest.mark.needs("system: postgres")
 @pytest.mark.parametrize("distribution", ["wheel", "sdist"])  # The sdist downloads a compiler.
-def test_installation_runs_demo_and_simulates_postgres(
+def test_installation_runs_demo(
     distribution: str, request: pytest.FixtureRequest, clean: CleanEnvironment
 ) -> None:
-    clean.install(f"{request.getfixturevalue(distribution)}[apps,postgres]", WEAKLINK_NATIVE="must")
+    clean.install(request.getfixturevalue(distribution), WEAKLINK_NATIVE="must")
     assert clean.find_native_features() == set(NATIVE_FEATURES)
     clean.weaklink(*DEMO)
-    (clean.directory / "orders.yaml").write_text(POSTGRES_PLAN)
-    assert "process-sim" in clean.weaklink("run", "orders.yaml").stdout
 
 
 def test_sdist_installs_as_pure_python_if_compiler_fails(
