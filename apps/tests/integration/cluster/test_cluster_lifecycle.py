@@ -25,7 +25,7 @@ from tests.integration.cluster.test_cluster_lifecycle import (
 from tests.support.cluster_plans import bundled_zookeeper_plan, two_tier_plan
 from tests.support.live.leaked_processes import find_processes
 from tests.support.paths import ROOT
-from weaklink import FaultError, UserError
+from weaklink.harness.base.errors import FaultError, UserError
 
 pytestmark = pytest.mark.live
 
