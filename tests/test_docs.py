@@ -248,9 +248,9 @@ def is_in_removed_package(path: Path) -> bool:
 
 
 def test_harness_pages_do_not_link_to_applications() -> None:
-    """The index has the one link. The harness defines all codes, so one page lists them."""
+    """Apart from the index, only the pages about codes and the installation cover both parts."""
     linking = {page.name for page in ROOT.glob("docs/**/*.md") if "../apps/" in page.read_text()}
-    assert linking <= {"README.md", "codes.md", "installation.md", "upgrade.md"}
+    assert linking <= {"README.md", "codes.md", "installation.md"}
 
 
 def heading_anchors(page: Path) -> set[str]:

@@ -11,6 +11,7 @@ import pytest
 
 import weaklink
 from docs.site import api_reference, cli_reference, pages, plan_reference, write_references
+from docs.site.additions import format_additions
 from docs.site.markdown import format_table
 from tests.support.paths import ROOT
 from weaklink import nemesis, systems, workloads
@@ -28,7 +29,9 @@ def split_sections(markdown: str, level: int) -> dict[str, str]:
 
 def test_api_reference_has_every_export_and_returned_type() -> None:
     names = re.findall(r"\.\. auto\w+:: .*\.(\w+)", api_reference.format_api_reference())
-    assert {*weaklink.__all__, "RunResult", "Simulation", "SimulatedProgram"} <= set(names)
+    assert {*weaklink.__all__, "RunResult"} <= set(names)
+    if "simulation" in weaklink.__all__:
+        assert {"Simulation", "SimulatedProgram"} <= set(names)
     assert len(names) == len(set(names))
 
 
@@ -122,11 +125,20 @@ def test_navigation_has_all_pages_in_the_order_of_the_home_page(tmp_path: Path) 
     assert re.findall(r"/docs/how-to/(\w)", navigation) == ["c", "a", "b"]
 
 
-@pytest.mark.parametrize("name", write_references.GENERATORS)
-def test_checked_in_reference_is_current(name: str) -> None:
-    text = (write_references.REFERENCE_DIR / name).read_text(encoding="utf-8")
-    is_current = text == write_references.render_page(name)
-    assert is_current, "run: make reference"
+def test_checked_in_references_are_current() -> None:
+    for path, text in write_references.render_pages().items():
+        is_current = path.read_text(encoding="utf-8") == text
+        assert is_current, f"{path} is out of date; run: make reference"
+
+
+def test_additions_are_the_new_sections_and_rows() -> None:
+    base = "## A\n\n### Same\n\ntext\n\n### Keys\n\n| Key |\n|---|\n| old |"
+    complete = base + "\n| [x](#same) or [y](#new) |\n\n## B\n\n### New\n\nmore"
+    assert format_additions(base, base, "base.md") == ""
+    assert format_additions(complete, base, "base.md") == (
+        "## A\n\n### Keys\n\n| Key |\n|---|\n| [x](base.md#same) or [y](#new) |\n\n"
+        "## B\n\n### New\n\nmore"
+    )
 
 
 def test_api_page_keeps_its_introduction() -> None:

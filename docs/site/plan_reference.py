@@ -17,8 +17,7 @@ _SECTION_INTRODUCTIONS = {
     "system": "A system is a name, or a mapping with the key `name` and the options below.",
     "workload": "A workload is a name, or a mapping with the key `name` and the options below. "
     "If a title names systems in parentheses, that section applies to those systems, and takes "
-    "precedence over another section with the same name. A database counts as `services` if the "
-    "plan has `properties` or the `operations` workload.",
+    "precedence over another section with the same name.",
     "fault": "A fault is a name, or a mapping with the key `fault` and the options below.",
 }
 _TYPE_NAMES = {"array": "list", "object": "mapping"}

@@ -1,27 +1,57 @@
 """Write the references of commands and plan keys. `make reference` runs this module.
 
-The pages are checked in, so that they can be read in the repository without a build.
+The pages in docs/ describe the harness alone, and those in apps/docs/ what applications add to it.
+They are checked in, so that they can be read in the repository without a build.
 """
 
 from __future__ import annotations
 
+import json
+import subprocess
+import sys
 from pathlib import Path
 
+from docs.site.additions import format_additions
 from docs.site.cli_reference import format_cli_reference
 from docs.site.plan_reference import format_plan_reference
 
-REFERENCE_DIR = Path(__file__).parents[1] / "reference"
-GENERATORS = {"cli.md": format_cli_reference, "plan-keys.md": format_plan_reference}
+ROOT = Path(__file__).parents[2]
 MARKER = "<!-- `make reference` generates the rest of this page from the code. -->"
+# Modules read the registrations when they are imported, so this needs a new interpreter.
+_PRINT_HARNESS_REFERENCES = """
+import json
+from weaklink.harness.base import extensions
+extensions.list_optional_packages = lambda: ()
+from docs.site.write_references import generate_references
+print(json.dumps(generate_references()))
+"""
 
 
-def render_page(name: str) -> str:
-    """Return a page's handwritten introduction, followed by its newly generated contents."""
-    text = (REFERENCE_DIR / name).read_text(encoding="utf-8")
-    introduction = text[: text.index(MARKER)]
-    return f"{introduction}{MARKER}\n\n{GENERATORS[name]()}\n"
+def generate_references() -> dict[str, str]:
+    """Return the Markdown for all registered commands and plan keys, by the name of its page."""
+    return {"cli.md": format_cli_reference(), "plan-keys.md": format_plan_reference()}
+
+
+def render_pages() -> dict[Path, str]:
+    """Return each page's handwritten introduction, followed by its newly generated contents."""
+    output = subprocess.check_output([sys.executable, "-c", _PRINT_HARNESS_REFERENCES], cwd=ROOT)
+    harness_references = json.loads(output)
+    contents = {}
+    for name, complete in generate_references().items():
+        page = f"docs/reference/{name}"
+        contents[ROOT / page] = harness_references[name]
+        if additions := format_additions(complete, harness_references[name], f"../../../{page}"):
+            contents[ROOT / "apps" / page] = additions
+    return {
+        path: f"{_read_introduction(path)}{MARKER}\n\n{text}\n" for path, text in contents.items()
+    }
+
+
+def _read_introduction(page: Path) -> str:
+    text = page.read_text(encoding="utf-8")
+    return text[: text.index(MARKER)]
 
 
 if __name__ == "__main__":
-    for page in GENERATORS:
-        (REFERENCE_DIR / page).write_text(render_page(page), encoding="utf-8")
+    for path, text in render_pages().items():
+        path.write_text(text, encoding="utf-8")
