@@ -1,1 +1,1 @@
-"""Containers as hosts, on Docker or Podman. ARCHITECTURE.md explains the design."""
+"""Containers as hosts, on Docker or Podman. apps/ARCHITECTURE.md explains the design."""
