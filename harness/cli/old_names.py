@@ -35,7 +35,7 @@ REMOVED = {
     "mutate": "To confirm that a plan detects a bug, run it against a version of your system "
     "that has one.",
     "--native": "To translate a Compose file for the simulator by hand, see "
-    "apps/docs/how-to/compose.md#simulate-the-project",
+    "the guide how-to/compose.md#simulate-the-project",
     "--openapi": "`weaklink init COMMAND` writes a plan with blanks for the requests.",
 }
 

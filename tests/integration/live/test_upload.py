@@ -69,7 +69,7 @@ def test_bare_python_runs_nodes_from_the_archives(
 def test_only_dask_workers_get_optional_packages_and_nobody_gets_their_tests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in ("harness/a.py", "extra/a.py", "extra/plans/a.yaml", "extra/tests/a.py"):
+    for name in ("systems/a.py", "extra/a.py", "extra/plans/a.yaml", "extra/tests/a.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
     (tmp_path / "removed").symlink_to("nowhere")
@@ -81,9 +81,9 @@ def test_only_dask_workers_get_optional_packages_and_nobody_gets_their_tests(
         return {str(path.relative_to(tmp_path)) for path in paths}
 
     for_agents = list_files(code_archive.build_agent_archives("raft")[1])
-    assert for_agents == {"harness/a.py"}
+    assert for_agents == {"systems/a.py"}
     for_workers = list_files(code_archive.build_full_archive())
-    assert for_workers == {"harness/a.py", "extra/a.py", "extra/plans/a.yaml"}
+    assert for_workers == {"systems/a.py", "extra/a.py", "extra/plans/a.yaml"}
 
 
 def test_archive_name_is_derived_from_content(

@@ -164,7 +164,7 @@ def test_etcd_cluster_gets_the_register_workload() -> None:
 def test_removed_native_option_points_to_the_documentation() -> None:
     process = run_cli("init", "compose.yaml", "--native", "-o", str(PLAN))
     assert process.returncode and not PLAN.exists()
-    assert "apps/docs/how-to/compose.md#simulate-the-project" in process.stderr
+    assert "how-to/compose.md#simulate-the-project" in process.stderr
 
 
 @pytest.mark.real
