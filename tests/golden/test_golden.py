@@ -51,6 +51,7 @@ def test_state_machines_match_golden_trace(name: str, request: pytest.FixtureReq
 
 
 @pytest.mark.parametrize(("name", "bug"), TRACES_AND_BUGS)
+@pytest.mark.slow
 def test_seeded_bug_changes_golden_trace(name: str, bug: str) -> None:
     variant = {**RAFT, **ZOOKEEPER, **CRAQ}[bug]
     recorded = trace_path(name).read_text()

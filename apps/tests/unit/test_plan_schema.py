@@ -49,7 +49,11 @@ def test_schema_and_validator_agree_on_applications(
     check_agreement(changes, is_valid)
 
 
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=NIGHT_ONLY)], ids=["sample", "all"])
+@pytest.mark.parametrize(
+    "step",
+    [pytest.param(5, marks=pytest.mark.slow), pytest.param(1, marks=NIGHT_ONLY)],
+    ids=["sample", "all"],
+)
 def test_schema_and_validator_agree_on_mutated_properties(
     step: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

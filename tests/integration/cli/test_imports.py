@@ -117,6 +117,7 @@ def find_application_modules(modules: set[str]) -> set[str]:
     ],
     ids=["passing", "anomaly", "live"],
 )
+@pytest.mark.slow
 def test_run_of_bundled_plan_imports_no_application_testing(
     arguments: str, exit_code: int, tmp_path: Path
 ) -> None:

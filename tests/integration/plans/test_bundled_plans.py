@@ -22,24 +22,25 @@ from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
 # Covers each system and kind of fault. `make real` and the nightly workflow run all plans.
-QUICK_PLANS = set(
+CI_PLANS = set(
     """
     toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
     raft-member raft-snapshot zookeeper-moves zookeeper-multi zookeeper-sync-reads clock-raft-lease
     disk-unsynced
     """.split()
 )
+QUICK_PLANS = {"toy-split-brain", "chain-storm", "craq-storm", "raft-storm", "zookeeper-sync-reads"}
 TOO_LITTLE_OBSERVED = "too little observed"
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-@pytest.mark.parametrize(
-    "path",
-    [
-        pytest.param(p, id=p.stem, marks=pytest.mark.quick if p.stem in QUICK_PLANS else NIGHT_ONLY)
-        for p in PLANS
-    ],
-)
+def to_marked_param(path: Path) -> object:
+    if path.stem in QUICK_PLANS:
+        return pytest.param(path, id=path.stem, marks=pytest.mark.quick)
+    return pytest.param(path, id=path.stem, marks=() if path.stem in CI_PLANS else NIGHT_ONLY)
+
+
+@pytest.mark.parametrize("path", [to_marked_param(path) for path in PLANS])
 def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):
         plan = replace(load_plan(path), seed=seed, driver=DriverMode.SIM)

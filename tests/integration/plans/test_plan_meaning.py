@@ -115,6 +115,7 @@ def test_one_of_picks_each_node_in_turn() -> None:
         ("partition", "[[n1, n2], [n3, n4], [n5]]", "groups: [[n1, n2], [n3, n4], [n5]]"),
     ],
 )
+@pytest.mark.slow
 def test_ambiguous_list_keeps_its_meaning_and_shows_forms_that_work(
     fault: str, targets: str, other_reading: str
 ) -> None:
@@ -180,6 +181,7 @@ def test_raft_without_a_majority_in_any_group_serves_nothing_and_passes() -> Non
     assert not [time for time in served if 1.1 < time < 3]
 
 
+@pytest.mark.slow
 def test_shrinker_pins_the_nodes_of_groups() -> None:
     fault = "fault: partition, groups: [[leader, follower], [others]], at: 1s"
     plan = make_plan(fault, system="raft", nodes=5)
@@ -188,6 +190,7 @@ def test_shrinker_pins_the_nodes_of_groups() -> None:
     assert list_injections(replace(plan, nemesis=(pinned,))) == list_injections(plan)
 
 
+@pytest.mark.slow
 def test_generated_plans_load_without_warnings(seeds: Seeds) -> None:
     base = make_plan(THREE_GROUPS, system="raft", nodes=5, rate="unlimited")
     for seed in seeds(30):
@@ -261,6 +264,7 @@ def test_summary_has_the_plans_word_and_says_what_the_nodes_are(
     assert re.search(r"crash leader x1: z\d \(coordination server\)", capsys.readouterr().out)
 
 
+@pytest.mark.slow
 def test_permitted_stale_read_comes_with_an_option_that_prevents_it(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -288,6 +292,7 @@ def test_explanation_imports_no_user_code() -> None:
     assert not Path("imported").exists()
 
 
+@pytest.mark.slow
 def test_list_shows_only_what_matches_all_words(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["list", "CRAQ", "kill"]) == 0
     words = capsys.readouterr().out.split()
@@ -335,6 +340,7 @@ def test_replacement_that_leaves_no_majority_is_refused(nodes: int) -> None:
     assert paths == ["nemesis.0"]
 
 
+@pytest.mark.slow
 def test_generated_replacements_leave_a_majority() -> None:
     bases = [make_plan(system="etcd", driver="live", nodes=nodes) for nodes in (2, 3)]
     plans = [generate_plan(bases, seed) for seed in range(100)]

@@ -100,6 +100,7 @@ def test_user_code_returns_correct_verdicts(project: Path) -> None:
     assert output.strip() == "valid valid valid"
 
 
+@pytest.mark.slow
 def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> None:
     (project / "test_store.py").write_text(extract_example())
     code = """

@@ -124,6 +124,7 @@ def test_generated_histories_match_golden_verdicts(kind: str, percent: int, requ
 @pytest.mark.skipif(
     not VERDICT_TABLE.is_file(), reason=f"no recorded histories in {VERDICT_TABLE.parent}"
 )
+@pytest.mark.slow
 def test_recorded_histories_match_known_and_golden_verdicts(request: Any) -> None:
     with VERDICT_TABLE.open() as table:
         rows = list(csv.DictReader(table, delimiter="\t"))

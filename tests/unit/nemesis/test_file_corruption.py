@@ -86,6 +86,7 @@ def test_maelstrom_program_is_rejected() -> None:
     assert len(error.value.issues) == 1
 
 
+@pytest.mark.slow
 def test_fuzzer_neither_adds_nor_widens_corruption() -> None:
     bases = [make_plan(files="*.wal"), make_plan(fault="kill")]
     kept = 0

@@ -140,6 +140,7 @@ def test_down_node_is_added_only_after_restart() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.slow
 def test_all_are_members_again_after_a_run_with_every_fault(seed: int) -> None:
     cluster = FakeFaultCluster(5, seed=seed)
     faults = [

@@ -332,6 +332,7 @@ def test_heal_order_is_network_then_nodes_then_membership() -> None:
     assert composed.nemesis.required_operations == {"add-node", "remove-node"}
 
 
+@pytest.mark.slow
 def test_quorum_safe_targets_leave_a_majority_up_and_connected() -> None:
     faults = [
         make_fault_package(f, seed=i, targets="quorum-safe", interval="1s")

@@ -45,6 +45,7 @@ def test_lists_get_the_separators_of_uv() -> None:
         ("PIP_QUIET", 0, ["pip"]),
     ],
 )
+@pytest.mark.slow
 def test_mirror_of_pip_is_never_bypassed(
     setting: str,
     uv_exit_code: int,

@@ -104,6 +104,7 @@ def test_correct_store_is_valid(name: str, seeds: Seeds) -> None:
 
 
 @pytest.mark.parametrize("name", PLANS)
+@pytest.mark.slow
 def test_store_that_loses_acknowledged_writes_is_invalid(name: str, seeds: Seeds) -> None:
     for seed in seeds(3):
         assert run_and_check(name, seed, SECOND // 5, 0.3).verdict == "invalid"
@@ -117,6 +118,7 @@ def run_workload_plan(name: str, *overrides: str) -> Mapping[str, Any]:
 
 
 @pytest.mark.parametrize("name", PLANS)
+@pytest.mark.slow
 def test_short_run_on_bundled_system_reaches_a_verdict(name: str, seeds: Seeds) -> None:
     for seed in seeds(1):
         results = run_workload_plan(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")
@@ -124,6 +126,7 @@ def test_short_run_on_bundled_system_reaches_a_verdict(name: str, seeds: Seeds) 
 
 
 @pytest.mark.parametrize(("name", "seed"), [("set-full", 42210045), ("causal", 1069)])
+@pytest.mark.slow
 def test_node_abandoned_by_its_clients_is_still_read(name: str, seed: int) -> None:
     assert (
         run_workload_plan(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")[name].verdict
@@ -139,6 +142,7 @@ def test_node_abandoned_by_its_clients_is_still_read(name: str, seed: int) -> No
         ("unordered-queue", "no-dedup"),
     ],
 )
+@pytest.mark.slow
 def test_plan_detects_seeded_bug(name: str, bug: str) -> None:
     assert run_workload_plan(name, "time_limit=12s", f"system.bug={bug}")[name].verdict == "invalid"
 

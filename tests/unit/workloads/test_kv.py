@@ -115,6 +115,7 @@ def test_correct_store_is_linearizable_despite_lost_responses(
 @pytest.mark.parametrize(
     ("kind", "expected_message"), [("list", "twice"), ("counter", "more than all")]
 )
+@pytest.mark.slow
 def test_duplicated_operation_is_detected(kind, expected_message):
     result = check(run_workload(make_workload(kinds=[kind], keys=1), twice=0.05), KvModel())
     assert result.verdict == "invalid" and expected_message in result.message

@@ -25,6 +25,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 @pytest.mark.parametrize(("bug", "verdict"), [("", "valid"), ("txn-half-applied", "invalid")])
+@pytest.mark.slow
 def test_partially_applied_transfer_is_detected(bug: str, verdict: str) -> None:
     overrides = ["time_limit=3s", "nemesis=[]", *([f"system.bug={bug}"] if bug else [])]
     outcome = run_plan(

@@ -80,6 +80,7 @@ def test_workload_requires_txn_and_uses_transactions_checker():
 
 
 @pytest.mark.parametrize(("torn", "verdict"), [(0.0, "valid"), (0.1, "invalid")])
+@pytest.mark.slow
 def test_partially_applied_transaction_is_detected(torn, verdict):
     result = TransactionChecker().check(
         History(run_workload(make_workload(), torn)), UnlimitedBudget()
@@ -108,6 +109,7 @@ def test_partially_applied_transaction_is_detected(torn, verdict):
         ),
     ],
 )
+@pytest.mark.slow
 def test_isolation_anomaly_is_classified_within_a_few_seeds(
     bug, plan, first_seed, anomaly, strongest
 ):

@@ -107,6 +107,7 @@ def test_all_kinds_of_znodes_are_created(history):
     assert set(flags) == {"", "e", "s", "es"} and min(flags.values()) > 10
 
 
+@pytest.mark.slow
 def test_tree_stays_small():
     service = FakeZooKeeperService()
     generator = gen.clients(gen.time_limit(10 * SECOND, make_workload().generator))
@@ -181,6 +182,7 @@ def test_writes_still_succeed_when_many_responses_are_lost():
     )
 
 
+@pytest.mark.slow
 def test_final_reads_cover_every_node_and_are_bounded():
     workload = make_workload(keys=200)
     run_workload(workload)
@@ -199,6 +201,7 @@ def test_final_reads_of_empty_tree_all_succeed():
     assert not [op for op in ops if op.type == FAIL]
 
 
+@pytest.mark.slow
 def test_same_seed_same_operations():
     assert run_workload(make_workload(), 3) == run_workload(make_workload(), 3)
     assert run_workload(make_workload(), 3) != run_workload(make_workload(2), 3)

@@ -174,6 +174,7 @@ def compare_with_oracle(scenario: Scenario) -> tuple[str, set[str]]:
     return run.execute(), predict_outcomes(scenario, run.queries)
 
 
+@pytest.mark.slow
 def test_verdicts_agree_with_the_oracle(seeds: Seeds) -> None:
     counts: Counter[object] = Counter()
     for seed in seeds(SEEDS):

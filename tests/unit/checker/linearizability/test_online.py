@@ -107,6 +107,7 @@ def test_alarm_reports_operation_and_time() -> None:
     )
 
 
+@pytest.mark.slow
 def test_hard_key_is_deferred_to_final_check() -> None:
     monitor = feed_history(hard_history(8), CasRegisterModel())
     assert monitor.alarm is None and monitor.undecided_count > 0

@@ -20,6 +20,7 @@ from weaklink.checker.models.register import RegisterModel
 
 
 @pytest.mark.parametrize("name", MODELS)
+@pytest.mark.slow
 def test_every_valid_history_gets_a_linearization(name: str, seeds: Seeds) -> None:
     for seed in seeds(30):
         history = ModelHistoryGenerator(random.Random(seed), MODELS[name]()).generate()

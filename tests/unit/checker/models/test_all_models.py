@@ -36,6 +36,7 @@ def test_reference_object_causes_no_false_positive(name: str, seeds: Seeds) -> N
 
 
 @pytest.mark.parametrize("name", reference_objects.REFERENCE_OBJECTS)
+@pytest.mark.slow
 def test_long_mutated_histories_get_verdict_and_explanation(name: str, seeds: Seeds) -> None:
     verdicts = set()
     for seed in seeds(6):

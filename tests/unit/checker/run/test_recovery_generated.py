@@ -127,6 +127,7 @@ def test_correct_store_passes_with_evidence(name: str, seeds: Seeds) -> None:
 
 
 @pytest.mark.parametrize("name", BROKEN)
+@pytest.mark.slow
 def test_broken_store_is_invalid(name: str, seeds: Seeds) -> None:
     fails, code = BROKEN[name]
     for seed in seeds(2):
@@ -134,6 +135,7 @@ def test_broken_store_is_invalid(name: str, seeds: Seeds) -> None:
 
 
 @pytest.mark.parametrize("name", LATE)
+@pytest.mark.slow
 def test_late_recovery_is_a_violation_only_with_an_explicit_limit(name: str, seeds: Seeds) -> None:
     for seed in seeds(2):
         result = check_run(LATE[name], seed)

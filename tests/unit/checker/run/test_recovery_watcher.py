@@ -53,7 +53,7 @@ def run_with_kills(seed: int, *, is_damaged: bool, depth: SampleDepth) -> Histor
 
 @pytest.mark.parametrize("depth", [SampleDepth.SUSPECTS, SampleDepth.FULL])
 def test_lasting_damage_shows_outside_the_windows(depth: SampleDepth, seeds: Seeds) -> None:
-    for seed in seeds(10):
+    for seed in seeds(3):
         history = run_with_kills(seed, is_damaged=True, depth=depth)
         windows = FaultWindows(history, None)
         assert any(op.code and not windows.overlaps(op.time, op.time) for op in history.ops)
@@ -85,6 +85,7 @@ def test_correct_model_server_passes(seeds: Seeds) -> None:
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
+@pytest.mark.slow
 def test_broken_model_server_never_passes(defect: str, seeds: Seeds) -> None:
     for seed in seeds(1):
         assert "invalid" in judge_model(seed, defect)

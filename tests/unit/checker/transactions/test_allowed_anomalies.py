@@ -141,6 +141,7 @@ def has_serial_order_of_sets(txns: list[tuple[int, str]]) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_lists_with_allowed_order_and_duplicates_agree_with_brute_force(seeds: Seeds) -> None:
     for seed in seeds(75):
         rng = Random(seed)

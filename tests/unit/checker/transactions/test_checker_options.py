@@ -315,6 +315,7 @@ def test_duplicate_of_own_append_is_detected(text: str, allow: str) -> None:
     assert result.data["names"] == {"duplicate-elements": 1}
 
 
+@pytest.mark.slow
 def test_allowed_anomaly_is_never_reported() -> None:
     for seed in SEEDS:
         rng = Random(seed)

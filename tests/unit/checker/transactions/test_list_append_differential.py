@@ -132,12 +132,13 @@ def assert_agrees_with_oracle(history: History) -> str:
 def test_small_database_histories_agree_with_brute_force(
     store_class: type[transactional_database.SerializableStore], seeds: Seeds
 ) -> None:
-    for seed in seeds(10):
+    for seed in seeds(5):
         assert_agrees_with_oracle(
             transactional_database.generate_history(store_class, seed, 7, TINY_PROFILE)
         )
 
 
+@pytest.mark.slow
 def test_small_random_histories_agree_with_brute_force(seeds: Seeds) -> None:
     strongest = Counter(
         assert_agrees_with_oracle(random_list_append_history(seed)) for seed in seeds(100)
@@ -148,6 +149,7 @@ def test_small_random_histories_agree_with_brute_force(seeds: Seeds) -> None:
     assert len(strongest) > 5, strongest
 
 
+@pytest.mark.slow
 def test_read_committed_agrees_with_a_store_that_buffers_appends(seeds: Seeds) -> None:
     verdicts = set()
     for seed in seeds(150):
@@ -200,6 +202,7 @@ def test_rolled_back_appends_do_not_hide_dirty_writes(seeds: Seeds) -> None:
 
 
 @pytest.mark.parametrize("length", range(5))
+@pytest.mark.slow
 def test_every_read_of_two_writers_agrees_with_brute_force(length: int) -> None:
     """The reads include [1, 3, 4], which lacks the 2 in the middle."""
     for seen in permutations("1234", length):

@@ -42,6 +42,7 @@ def generate_anomalies(seed: int) -> Iterator[tuple[History, Anomaly]]:
             yield history, anomaly
 
 
+@pytest.mark.slow
 def test_citations_of_generated_histories_agree_with_the_oracle(seeds: Seeds) -> None:
     kinds = set()
     # The last three have a refutation within a refutation, and reads of a later append.

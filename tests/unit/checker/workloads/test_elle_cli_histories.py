@@ -76,6 +76,7 @@ def test_check_command_reports_workload_verdicts(
     assert message in out + err
 
 
+@pytest.mark.slow
 def test_plot_title_states_the_violation(tmp_path: Path) -> None:
     (tmp_path / "history").write_text(BANK)
     main(

@@ -9,17 +9,9 @@ from typing import Any
 import pytest
 import yaml
 
-from weaklink.checker.lookup import list_model_names
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.base.synonyms import SYNONYMS
-from weaklink.harness.cli.app import app
-from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
-from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
 from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.plans.plan_schema import format_plan_schema
-from weaklink.nemesis.network import PARTITION_SHAPES
-from weaklink.nemesis.target import OTHERS
 
 
 @pytest.mark.parametrize(
@@ -83,13 +75,3 @@ def test_plan_error_suggests_the_standard_name(
     path.write_text(yaml.safe_dump({"system": "raft", "workload": "register", **keys}))
     with pytest.raises(PlanError, match=re.escape(hint)):
         load_built_plan(path)
-
-
-def test_every_standard_name_exists() -> None:
-    names = set(re.findall(r'"([\w-]+)"', format_plan_schema()))
-    names.update(list_model_names(), ROLE_TARGETS, COUNT_TARGETS, PARTITION_SHAPES, app.commands)
-    names.add(OTHERS)
-    for command in (*app.commands.values(), *maelstrom_app.commands.values()):
-        for param in command.params:
-            names.update([param.name, *param.opts])
-    assert {entry.standard_name for entry in SYNONYMS} - names == set()

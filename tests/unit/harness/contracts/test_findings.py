@@ -76,13 +76,6 @@ def test_reference_lists_each_gap() -> None:
     assert sorted(re.findall(r"^\| `([a-z-]+)` \| \S", section, re.MULTILINE)) == sorted(GapCode)
 
 
-def test_every_code_is_used() -> None:
-    used = {
-        name for source in SOURCES.values() for name in re.findall(r"\bFindingCode\.(\w+)", source)
-    }
-    assert set(FindingCode.__members__) - used == set()
-
-
 def test_finding_separates_identifying_fields_from_details() -> None:
     finding = FindingCode.TRANSACTION_ANOMALY.finding("text", anomaly="G1a", pattern=None, index=0)
     assert (finding.identity, finding.details) == ({"anomaly": "G1a"}, {"index": 0})

@@ -188,6 +188,7 @@ def test_every_model_has_a_script() -> None:
 
 
 @pytest.mark.parametrize("model", SCRIPTS)
+@pytest.mark.slow
 def test_renaming_values_and_keys_does_not_change_the_verdict(model: str, seeds: Seeds) -> None:
     for seed, script in ((seed, script) for seed in seeds(2) for script in SCRIPTS[model]):
         rng = Random(f"{seed} {model} {script}")
@@ -292,6 +293,7 @@ def test_bank_read_that_lists_an_account_twice_does_not_pass() -> None:
 
 
 @pytest.mark.parametrize("model", SCRIPTS)
+@pytest.mark.slow
 def test_null_output_in_a_table_gives_the_same_verdict_as_in_json(model: str) -> None:
     for original in SCRIPTS[model]:
         for i, (f, argument, _, *key) in enumerate(original):

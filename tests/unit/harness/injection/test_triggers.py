@@ -85,6 +85,7 @@ def client_ops(history: History) -> list[Op]:
         (MEMBERSHIP_CHANGE, "member-removed", "is removed as a member"),
     ],
 )
+@pytest.mark.slow
 def test_fault_hits_the_trigger_node_and_replays_with_fixed_times(
     setup_fault, trigger, description
 ):

@@ -308,6 +308,7 @@ def test_yaml_merge_keys_and_aliases_are_supported(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", BUNDLED_PLANS, ids=lambda path: path.stem)
+@pytest.mark.slow
 def test_bundled_plan_is_the_same_after_a_round_trip(tmp_path: Path, path: Path) -> None:
     plan = read_plan(path)
     reloaded = read_plan_text(tmp_path, dump_plan(plan, "weaklink run x"))
@@ -347,6 +348,7 @@ def test_dump_keeps_variables_only_where_they_may_be_secrets(
     assert "${" not in dump_plan(bundled)
 
 
+@pytest.mark.slow
 def test_exponential_alias_expansion_is_rejected(tmp_path: Path) -> None:
     lines = ["a: &a [x, x, x, x, x, x, x, x]"]
     lines += [f"{k}: &{k} [{', '.join([f'*{j}'] * 8)}]" for j, k in pairwise("abcdefgh")]

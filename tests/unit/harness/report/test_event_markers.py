@@ -29,6 +29,7 @@ from weaklink.harness.report.plots.swimlanes import (
     lay_out_marks,
     list_observations,
 )
+from weaklink.harness.report.reported_run import ReportedRun
 
 
 def make_call(process: int, start: int, end: int, session: str) -> Call:
@@ -55,41 +56,26 @@ def test_marker_label_describes_the_event() -> None:
     assert describe_observation(make_event(0, "0x1", "expired", "session")) == "expired"
 
 
+def list_facts(plan: Plan, *events: Op) -> dict[str, str]:
+    system = SystemInfo(plan.system.name, DriverKind.SIM)
+    run = ReportedRun(Path(), plan, History(list(events)), {}, {}, system, duration_s=0, command="")
+    return dict(_list_run_facts(run))
+
+
 def test_page_counts_watch_and_session_events() -> None:
     events = [make_event(0, "0x1"), make_event(1, "0x1"), make_event(2, "0x1", "opened", "session")]
     assert count_observations(events) == [("watch events", "2 changed"), ("sessions", "1 opened")]
-    facts = dict(
-        _list_run_facts(
-            Plan("x", ComponentSpec("zookeeper"), ComponentSpec("tree")),
-            SystemInfo("zookeeper", DriverKind.SIM),
-            History(events),
-        )
-    )
+    facts = list_facts(Plan("x", ComponentSpec("zookeeper"), ComponentSpec("tree")), *events)
     assert facts["watch events"] == "2 changed" and count_observations([]) == []
 
 
 def test_page_lists_hosts_unless_local() -> None:
     plan = Plan("x", ComponentSpec("craq"), ComponentSpec("register"), nodes=1)
-    assert (
-        dict(_list_run_facts(plan, SystemInfo("craq", DriverKind.SIM), History([])))["system"]
-        == "craq, 1 node"
-    )
-    assert "hosts" not in dict(
-        _list_run_facts(plan, SystemInfo("craq", DriverKind.SIM), History([]))
-    )
+    assert list_facts(plan)["system"] == "craq, 1 node"
+    assert "hosts" not in list_facts(plan)
     remote_plan = replace(plan, hosts=("ssh://root@a", "ssh://root@b:23"))
-    assert (
-        dict(_list_run_facts(remote_plan, SystemInfo("craq", DriverKind.SIM), History([])))["hosts"]
-        == "ssh://root@a, ssh://root@b:23"
-    )
-    assert (
-        dict(
-            _list_run_facts(
-                replace(plan, hosts="namespaces"), SystemInfo("craq", DriverKind.SIM), History([])
-            )
-        )["hosts"]
-        == "namespaces"
-    )
+    assert list_facts(remote_plan)["hosts"] == "ssh://root@a, ssh://root@b:23"
+    assert list_facts(replace(plan, hosts="namespaces"))["hosts"] == "namespaces"
 
 
 def test_labels_stay_in_bounds_and_important_ones_have_priority() -> None:

@@ -7,6 +7,7 @@ from itertools import combinations, pairwise
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
@@ -194,6 +195,7 @@ def test_failed_and_indeterminate_reads_are_not_plotted(builder: Any) -> None:
     assert [call.invoke.process for call in selected] == [0, 2, 1]
 
 
+@pytest.mark.slow
 def test_no_arrow_runs_behind_a_box(builder: Any) -> None:
     add = builder.add_op(0, "add", 353, 0, MS)
     reads = [

@@ -141,6 +141,7 @@ def report_dir(tmp_path_factory: pytest.TempPathFactory, anomalous_run: Any) -> 
     return directory
 
 
+@pytest.mark.slow
 def test_report_includes_all_plots_and_anomalies(report_dir: Path, anomalous_run: Any) -> None:
     svgs = [report_dir / name for name in PLOT_FILES] + list(report_dir.glob("anomalies/*.svg"))
     assert len(svgs) == 7
@@ -168,17 +169,20 @@ def test_each_anomaly_has_its_own_plot_even_if_keys_collide(
     assert 'href="../report.html"' in index
 
 
+@pytest.mark.slow
 def test_page_loads_no_remote_resources(report_dir: Path) -> None:
     assert all(not re.match(r"\w+:|//", link) for link in parse_report(report_dir).urls)
     text = (report_dir / "report.html").read_text()
     assert "http" not in text.replace("http://www.w3.org/2000/svg", "")
 
 
+@pytest.mark.slow
 def test_element_ids_are_unique(report_dir: Path) -> None:
     ids = parse_report(report_dir).ids
     assert len(ids) == len(set(ids))
 
 
+@pytest.mark.slow
 def test_anomaly_plot_is_deterministic(tmp_path: Path) -> None:
     history, anomaly = conflicting_cas_example()
     outputs = set()
@@ -189,6 +193,7 @@ def test_anomaly_plot_is_deterministic(tmp_path: Path) -> None:
     assert png and b"compare-and-sets" in svg
 
 
+@pytest.mark.slow
 def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> None:
     text = " ".join(ET.parse(report_dir / "anomalies/5.svg").getroot().itertext())
     for expected in (
@@ -226,6 +231,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
     ],
     ids=["empty", "unfinished-ops", "special-characters"],
 )
+@pytest.mark.slow
 def test_degenerate_histories_render_without_warnings(tmp_path: Path, ops: list[Op]) -> None:
     anomaly = Anomaly(
         "it <is> odd",
@@ -242,6 +248,7 @@ def test_degenerate_histories_render_without_warnings(tmp_path: Path, ops: list[
     parse_report(tmp_path)
 
 
+@pytest.mark.slow
 def test_rerendering_is_deterministic_and_removes_old_anomalies(
     tmp_path: Path,
 ) -> None:
@@ -287,6 +294,7 @@ def test_summary_compares_verdict_with_expectation(
     )
 
 
+@pytest.mark.slow
 def test_page_shows_outage_duration_of_each_fault(tmp_path: Path) -> None:
     rows: list[tuple[float, Any, str, str, Any]] = [
         (0, 1, INVOKE, "write", 1),

@@ -82,6 +82,7 @@ def assert_legible(anomaly: Anomaly, calls: dict[int, Call]) -> None:
         assert 0 <= box.y <= box.bottom <= layout.height
 
 
+@pytest.mark.slow
 def test_generated_proofs_are_legible(seeds: Seeds) -> None:
     for seed in seeds(10):
         for history, anomaly in generate_anomalies(seed):

@@ -67,6 +67,7 @@ def applied_faults(history: History) -> list[tuple[str, str, int]]:
     return sorted(applied, key=lambda fault: fault[2])
 
 
+@pytest.mark.slow
 def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -> None:
     """Shrinking would lose a rare failure if the explicit schedule changed the run."""
     plan = load_plan(
@@ -153,6 +154,7 @@ def test_shrinking_removes_faults_and_ops_without_a_false_positive(bug: str, wor
 
 
 @pytest.mark.parametrize("workload", ["cas-register", "bank"])
+@pytest.mark.slow
 def test_listed_operations_give_the_same_history(workload: str) -> None:
     plan = {"system": "raft", "workload": workload, "nemesis": FAULTS, "rate": 50}
     first = load_plan(plan | {"time_limit": "3s", "recovery_time": 0})
@@ -241,6 +243,7 @@ def test_candidate_that_hangs_does_not_reproduce_the_failure(
     assert shrink._TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
 
 
+@pytest.mark.slow
 def test_plan_is_unchanged_if_the_final_run_is_larger(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

@@ -96,6 +96,7 @@ def check_with_plots(directory: Path) -> int:
     return main(["check", str(history), "--model", "register", "--plot-dir", str(directory)])
 
 
+@pytest.mark.slow
 def test_check_replaces_only_its_own_plots(tmp_path: Path) -> None:
     plot_dir = tmp_path / "pictures"
     assert check_with_plots(plot_dir) == 1

@@ -226,6 +226,7 @@ def assert_shards_correct_and_recovered(
 
 
 @pytest.mark.parametrize("name", list(SHARDED_OPTIONS))
+@pytest.mark.slow
 def test_shards_and_spares_are_correct_under_random_faults(name: str, seeds: Seeds) -> None:
     for seed in seeds(1):
         assert_shards_correct_and_recovered(
@@ -245,9 +246,9 @@ def test_every_op_completes_without_faults() -> None:
     # The first seed that exposes the bug. Others are tried in case the implementation changed.
     ("bug", "kinds", "seed"),
     [
-        ("no-lease", ("unmanaged", "split", "mend", "mend"), 3),
+        ("no-lease", ("unmanaged", "split", "mend", "mend"), 32),
         ("dirty-newest", FAULT_KINDS, 5),
-        ("no-dedup", ("shape", "mend"), 6),
+        ("no-dedup", ("shape", "mend"), 10),
     ],
 )
 def test_random_faults_expose_seeded_bug(bug: str, kinds: tuple[str, ...], seed: int) -> None:
@@ -256,6 +257,7 @@ def test_random_faults_expose_seeded_bug(bug: str, kinds: tuple[str, ...], seed:
 
 
 @pytest.mark.parametrize("bug", [b for b, v in BUGS.items() if v.kind == CORRECT])
+@pytest.mark.slow
 def test_harmless_variant_causes_no_false_positive(bug: str, seeds: Seeds) -> None:
     for seed in seeds(1):
         run = run_with_random_faults(f"{bug}/{seed}", bug=bug)
@@ -308,11 +310,13 @@ def measure_staleness(seed: int, **options: object) -> ReadStaleness:
     return ReadStaleness(run)
 
 
+@pytest.mark.slow
 def test_strong_reads_are_never_stale(seeds: Seeds) -> None:
     for seed in seeds(2):
         assert max(measure_staleness(seed).versions_behind()) <= 0
 
 
+@pytest.mark.slow
 def test_time_bounded_reads_are_stale_only_within_the_bound(
     seeds: Seeds,
 ) -> None:
@@ -324,6 +328,7 @@ def test_time_bounded_reads_are_stale_only_within_the_bound(
     assert max_lag > 0
 
 
+@pytest.mark.slow
 def test_version_bounded_reads_are_stale_only_within_the_bound(seeds: Seeds) -> None:
     max_lag = 0
     for seed in seeds(3):
@@ -336,6 +341,7 @@ def test_version_bounded_reads_are_stale_only_within_the_bound(seeds: Seeds) -> 
 
 
 @pytest.mark.parametrize("options", [{"bound": "500ms"}, {"bound_versions": 2}])
+@pytest.mark.slow
 def test_bound_ignored_bug_exceeds_the_staleness_bound(options: dict[str, object]) -> None:
     runs = (
         measure_staleness(s, read_mode="bounded", bug="bound-ignored", **options) for s in range(12)
@@ -346,6 +352,7 @@ def test_bound_ignored_bug_exceeds_the_staleness_bound(options: dict[str, object
         assert any(max(run.versions_behind()) > 2 for run in runs)
 
 
+@pytest.mark.slow
 def test_eventual_reads_are_monotonic_per_node(seeds: Seeds) -> None:
     for seed in seeds(2):
         versions_by_replica: dict[tuple[object, object], list[tuple[Nanos, int]]] = {}

@@ -38,6 +38,7 @@ def test_core_is_connected_to_every_possible_leader(
     assert find_core(net) == core
 
 
+@pytest.mark.slow
 def test_every_node_of_the_core_serves_a_write_under_random_faults(seeds: Seeds) -> None:
     for seed in seeds(15):
         rng = Random(seed)

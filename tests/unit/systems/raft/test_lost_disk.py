@@ -283,6 +283,7 @@ class DiskLossScenario:
         return {m.seq for _, _, m in self.net.client_replies if getattr(m, "seq", 0) > 1000}
 
 
+@pytest.mark.slow
 def test_random_disk_losses_lose_no_acknowledged_write(seeds: Seeds) -> None:
     for seed in seeds(6):
         scenario = DiskLossScenario(seed)

@@ -275,6 +275,7 @@ def ops_with_admin_changes() -> Any:
     return make_op
 
 
+@pytest.mark.slow
 def test_membership_changes_are_safe_under_random_faults(seeds: Seeds) -> None:
     ok_fs = set()
     for seed in seeds(6):

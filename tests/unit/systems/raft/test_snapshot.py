@@ -95,6 +95,7 @@ def test_snapshot_transfer_survives_loss_duplication_and_reordering(
 
 
 @pytest.mark.parametrize("snapshot_every", [1, 5])
+@pytest.mark.slow
 def test_node_catches_up_even_if_writes_outpace_snapshot_transfer(snapshot_every: int) -> None:
     net = RaftTestCluster(snapshot_every=snapshot_every)
     leader = net.elect()
@@ -183,6 +184,7 @@ def test_log_is_not_compacted_if_snapshots_are_disabled() -> None:
     assert all(replica.raft.log.snapshot_index == 0 for replica in net.up.values())
 
 
+@pytest.mark.slow
 def test_snapshots_are_safe_under_random_faults(seeds: Seeds) -> None:
     for seed in seeds(4):
         run = run_stress_test(
@@ -200,6 +202,7 @@ def test_snapshots_are_safe_under_random_faults(seeds: Seeds) -> None:
         assert run.recovery_time < 1 * SECOND
 
 
+@pytest.mark.slow
 def test_nothing_is_applied_twice_under_message_loss_and_compaction(
     seeds: Seeds,
 ) -> None:

@@ -55,6 +55,7 @@ def test_zookeeper_is_correct_under_random_faults(read_mode: str, seeds: Seeds) 
         assert run.recovery_time < 1 * SECOND
 
 
+@pytest.mark.slow
 def test_short_sessions_and_frequent_snapshots_are_safe_under_faults(seeds: Seeds) -> None:
     options = {"snapshot_every": 15, "keep_log": True, "session_timeout": "400ms"}
     expired_attaches = 0  # Attempts to move a session that had expired.
@@ -113,6 +114,7 @@ def ok_ops_during_partition(run: StressRun, f: str) -> list[Op]:
     return [op for op in completions if 1500 * MS < op.time < 3 * SECOND]
 
 
+@pytest.mark.slow
 def test_partitioned_follower_keeps_serving_stale_reads(seeds: Seeds) -> None:
     for seed in seeds(2):
         run = run_with_n3_isolated(seed, "plain")
@@ -200,6 +202,7 @@ def stat_of(op: Op) -> dict[str, Any] | None:
     return None if stat is None else dict(stat)
 
 
+@pytest.mark.slow
 def test_tree_workload_satisfies_guarantees_under_random_faults(seeds: Seeds) -> None:
     coverage: Counter[Any] = Counter()
     for seed in seeds(12):

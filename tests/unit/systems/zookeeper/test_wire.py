@@ -218,6 +218,7 @@ def make_random_loss(rng: Random) -> Callable[[Any], bool]:
     return lambda message: rng.random() < 0.2
 
 
+@pytest.mark.slow
 def test_corrupted_streams_affect_no_other_connection(seeds: Seeds) -> None:
     requests = [
         create("/a", data=b"data"),

@@ -191,6 +191,7 @@ def make_variant(name: str, seed: int = 1, **options: Any) -> Workload:
         ("barrier-counts-once", "progress"),
     ],
 )
+@pytest.mark.slow
 def test_seeded_bugs_are_detected(name: str, checker: str):
     assert run_and_check(make_variant(name))[checker] == "invalid"
 

@@ -244,12 +244,14 @@ def test_correct_recipe_is_valid_despite_lost_responses(kind: str, seeds: Seeds)
 
 
 @pytest.mark.parametrize("name", [n for n, v in RECIPE_VARIANTS.items() if v.kind == "safety"])
+@pytest.mark.slow
 def test_seeded_bug_is_detected(name: str) -> None:
     workload = RECIPE_VARIANTS[name].apply(make_workload(RECIPE_VARIANTS[name].detected_by))
     assert run_and_check(workload, should_drop=drop_randomly(0.02)).verdict == "invalid"
 
 
 @pytest.mark.parametrize("name", [n for n, v in RECIPE_VARIANTS.items() if v.kind == "correct"])
+@pytest.mark.slow
 def test_correct_variant_passes(name: str, seeds: Seeds) -> None:
     kind = RECIPE_VARIANTS[name].plans[0].removeprefix("recipes/")
     for seed in seeds(1):

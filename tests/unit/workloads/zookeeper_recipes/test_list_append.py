@@ -31,6 +31,7 @@ def run_and_check(workload: Workload, **run_options: Any) -> CheckResult:
     return workload.checkers["transactions"].check(history, UnlimitedBudget())
 
 
+@pytest.mark.slow
 def test_transactions_by_one_multi_are_strict_serializable(seeds: Seeds) -> None:
     for seed in seeds(2):
         loss_probability = 0.02 * (seed % 2)
@@ -54,6 +55,7 @@ def test_elements_are_unique_and_every_key_is_read_at_the_end() -> None:
 
 
 @pytest.mark.parametrize("name", [n for n, v in APPEND_VARIANTS.items() if v.kind == SAFETY])
+@pytest.mark.slow
 def test_seeded_bug_is_detected(name: str) -> None:
     result = run_and_check(
         VARIANTS[name].apply(make_workload(keys=3)), should_drop=drop_randomly(0.02)
@@ -63,6 +65,7 @@ def test_seeded_bug_is_detected(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [n for n, v in APPEND_VARIANTS.items() if v.kind == CORRECT])
+@pytest.mark.slow
 def test_correct_variant_passes(name: str, seeds: Seeds) -> None:
     for seed in seeds(1):
         workload = VARIANTS[name].apply(make_workload(seed, keys=3))

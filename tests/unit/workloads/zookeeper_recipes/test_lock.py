@@ -333,6 +333,7 @@ def test_unfenced_lock_is_valid_without_pauses(kind: str, seeds: Seeds):
 
 
 @EACH_KIND
+@pytest.mark.slow
 def test_partial_write_violates_atomicity_unless_repaired(kind: str):
     assert (
         run_and_check(make_workload(kind=kind, crash_probability=0.1, parts=3))["atomicity"]

@@ -129,6 +129,7 @@ def is_linearizable_without_optional_ops(
 @pytest.mark.parametrize(
     "minimizer", [minimize.minimize_counterexample, minimize.minimize_by_rechecking]
 )
+@pytest.mark.slow
 def test_every_counterexample_is_non_linearizable(name: str, minimizer: Any, seeds: Seeds) -> None:
     """The oracle finds no linearization from any of the counterexample's start states."""
     counterexamples = 0

@@ -245,6 +245,7 @@ def test_cas_chain_may_start_outside_counterexample() -> None:
 
 
 @pytest.mark.parametrize("name", MODELS)
+@pytest.mark.slow
 def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -> None:
     """A partial linearization includes every update that returned before the illegal op.
 

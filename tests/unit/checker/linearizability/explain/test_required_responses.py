@@ -368,6 +368,7 @@ def test_failed_operation_is_cited_as_a_response() -> None:
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register"])
+@pytest.mark.slow
 def test_stale_read_is_proved_without_a_recheck(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply the shortcut for long histories to short ones, where brute force can verify it."""
     prove = ResponseMinimizer._prove_stale_read

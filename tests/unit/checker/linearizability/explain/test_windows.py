@@ -119,6 +119,7 @@ class NoisyHistory:
 @pytest.mark.parametrize(
     ("model_name", "value_count"), [("register", 5), ("cas-register", 5), ("kv", 40)]
 )
+@pytest.mark.slow
 def test_alternating_reads_are_shown_with_their_writes(model_name: str, value_count: int) -> None:
     history = NoisyHistory(model_name, value_count)
     history.record_background()

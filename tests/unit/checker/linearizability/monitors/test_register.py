@@ -47,6 +47,7 @@ def test_shortest_violating_prefix_agrees_with_brute_force(seeds: Seeds) -> None
 
 
 @pytest.mark.parametrize(("max_ops", "seed_count"), [(8, 300), (60, 300), (400, 30)])
+@pytest.mark.slow
 def test_monitor_agrees_with_search_on_long_histories(
     max_ops: int, seed_count: int, seeds: Seeds
 ) -> None:
@@ -72,6 +73,7 @@ def test_failed_cas_with_many_clients_matches_certificate(invalid_count: str | N
     assert result.data["algorithms"] == {"unique values": 1}
 
 
+@pytest.mark.slow
 def test_counterexamples_are_small_and_non_linearizable(
     seeds: Seeds,
 ) -> None:

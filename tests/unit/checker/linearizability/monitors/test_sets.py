@@ -168,6 +168,7 @@ def test_violation_in_a_projection_is_confirmed_by_brute_force(seeds: Seeds) -> 
     ("seen", "size", "message"),
     [([], 2, "without 0,"), ([0, 999], 1, "never added"), ([0, 500], 2, "add 500")],
 )
+@pytest.mark.slow
 def test_bad_read_is_found_among_many_timeouts(seen: list[int], size: int, message: str) -> None:
     rows = [ok_op(0, 1, 0, "add", 0), read(900, 901, 0, seen), ok_op(902, 903, 0, "add", 500)]
     rows += [[(i, i, "invoke", "remove" if i % 2 else "add", i // 2)] for i in range(2, 100)]

@@ -63,6 +63,7 @@ def random_ops(rng: Random, name: str) -> list[Operation]:
 
 
 @pytest.mark.parametrize("name", repeated_values.OPERATIONS_BY_MODEL)
+@pytest.mark.slow
 def test_searches_agree_with_brute_force(name: str, seeds: Seeds) -> None:
     invalid_count = 0
     for seed in seeds(300):

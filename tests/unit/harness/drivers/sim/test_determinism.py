@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 
+import pytest
 from msgspec import json
 
 from tests.support.paths import ROOT
@@ -60,6 +61,7 @@ def run_in_subprocess(seed: int, hash_seed: int) -> dict[str, tuple[int, str]]:
     return json.decode(process.stdout, type=dict[str, tuple[int, str]])
 
 
+@pytest.mark.slow
 def test_runs_depend_on_the_seed_but_not_on_the_hash_seed(seeds: Seeds) -> None:
     for seed in seeds([1]):
         first = run_in_subprocess(seed, hash_seed=1)

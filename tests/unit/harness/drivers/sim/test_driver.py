@@ -196,6 +196,7 @@ def test_exception_in_a_state_machine_is_a_node_crash() -> None:
     assert violation.fields["function"].startswith(f"{__name__}.")
 
 
+@pytest.mark.slow
 def test_timer_livelock_ends_the_run() -> None:
     class LivelockedNode(EchoNode):
         def start(self, records: Any, now: int) -> Any:

@@ -54,6 +54,7 @@ def check_liveness(options: dict[str, str], **changes: Any) -> CheckResult | Non
     return test.driver.drive(test.driver_config, interpreter, lambda status: None).liveness
 
 
+@pytest.mark.slow
 def test_stall_fails_exactly_if_it_outlasts_the_limit_in_one_healthy_period(seeds: Seeds) -> None:
     verdicts = Counter[str]()
     for seed in seeds(2 * len(FAULTS)):

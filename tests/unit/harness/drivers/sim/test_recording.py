@@ -37,6 +37,8 @@ from weaklink.systems.raft.kv_state_machine import Put
 from weaklink.systems.raft.kv_store import KvReplica, RaftStore
 from weaklink.systems.raft.node import RaftNode
 
+pytestmark = pytest.mark.slow  # These tests simulate whole runs, most of them twice.
+
 STALE_READS = {
     "system": "zookeeper",
     "workload": {"name": "register", "keys": 2, "readers": {"node": "n3", "threads": 3}},

@@ -88,7 +88,7 @@ def test_timer_queues_behind_earlier_messages() -> None:
     def scenario() -> Any:
         yield RunOp("alarm", 4 * MS, "n1")
         yield [RunOp("echo", 1, "n1"), RunOp("echo", 2, "n1")]
-        assert (yield RunOp("alarms", node="n1")).value == [(4 * MS, 17 * MS)]
+        assert (yield RunOp("alarms", node="n1")).value == [[4 * MS, 17 * MS]]
 
     # The alarm is set at 6 ms and acknowledged at 7 ms. The echoes are served from 8 to 13 ms and
     # from 13 to 18 ms. The alarm is due at 10 ms, but queues behind the second echo. A handler sees

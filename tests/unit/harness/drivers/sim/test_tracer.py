@@ -21,6 +21,8 @@ from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.kv_state_machine import KvStateMachine
 from weaklink.systems.raft.node import RaftNode
 
+pytestmark = pytest.mark.slow  # These tests simulate whole runs, most of them twice.
+
 RESTART_ALL = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
 LOST_VOTE_PLAN = {
     "system": {"name": "raft", "bug": "vote-not-persisted"},
@@ -147,7 +149,6 @@ def failed_run_dir(tmp_path: Path) -> Path:
     return directory
 
 
-@pytest.mark.slow
 def test_invariant_violation_has_a_page_and_a_readable_failure_report(
     failed_run_dir: Path, browser: Browser
 ) -> None:

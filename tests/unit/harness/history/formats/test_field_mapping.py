@@ -65,6 +65,7 @@ def generate_layouts(rng: Random, values: list[Any]) -> dict[str, list[Record]]:
 
 @pytest.mark.parametrize("is_columnar", [False, True])
 @pytest.mark.parametrize("format", ["jsonl", "edn", "csv"])
+@pytest.mark.slow
 def test_every_layout_gives_the_recorded_operations(format: str, is_columnar: bool) -> None:
     values: list[Any] = [1, 2, "a"]
     if format != "csv":

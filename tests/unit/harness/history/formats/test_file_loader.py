@@ -491,6 +491,7 @@ def test_json_array_elements_keep_their_line_numbers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("fragment", ["INFO ", "jepsen.", "a", " "])
+@pytest.mark.slow
 def test_very_long_log_lines_are_skipped(fragment: str, tmp_path: Path) -> None:
     log = tmp_path / "jepsen.log"
     long = f"INFO jepsen.core - {fragment * 200_000}"

@@ -103,6 +103,7 @@ def test_every_requirement_has_a_probe() -> None:
     assert names <= capability_probe.PROBES.keys()
 
 
+@pytest.mark.slow
 def test_probe_reports_missing_program_without_raising(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
     monkeypatch.setattr(capability_probe, "SBIN_DIRECTORIES", ("/nonexistent",))
@@ -111,6 +112,7 @@ def test_probe_reports_missing_program_without_raising(monkeypatch: pytest.Monke
     assert results["etcd"] == ["no", "etcd is not installed"]
 
 
+@pytest.mark.slow
 def test_doctor_probes_local_host_without_leaking_namespaces(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

@@ -154,6 +154,7 @@ def test_truncated_log_is_reported_and_later_lines_are_searched(
     assert truncation.error.startswith("n1 truncated its log")
 
 
+@pytest.mark.slow
 def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
     tmp_path: Path,
 ) -> None:

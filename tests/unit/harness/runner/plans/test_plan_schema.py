@@ -77,6 +77,7 @@ def test_schema_rejects_an_empty_request_path() -> None:
     assert schema_errors({**BASE_PLAN, "system": {**PROGRAM, "join": {"get": ""}}}) != []
 
 
+@pytest.mark.slow
 def test_saved_plans_match_the_schema() -> None:
     for path in repository_plans()[::10]:
         saved = dump_plan(read_plan(path, environ=UnexpandedEnviron()))
@@ -199,7 +200,11 @@ def check_mutated_plans(step: int, section: str, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("section", ["", "system", "workload", "nemesis"])
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=NIGHT_ONLY)], ids=["sample", "all"])
+@pytest.mark.parametrize(
+    "step",
+    [pytest.param(5, marks=pytest.mark.slow), pytest.param(1, marks=NIGHT_ONLY)],
+    ids=["sample", "all"],
+)
 def test_schema_and_validator_agree_on_mutated_plans(
     step: int, section: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

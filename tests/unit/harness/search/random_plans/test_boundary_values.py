@@ -60,6 +60,7 @@ def test_override_changes_only_its_setting() -> None:
     }
 
 
+@pytest.mark.slow
 def test_services_and_databases_have_settings_too() -> None:
     services = {"db": {"etcd": {}, "replicas": 3}, "api": {**STORE_PROGRAM, "replicas": 3}}
     workload = {"name": "register", "service": "api"}
@@ -229,7 +230,9 @@ def test_no_setting_is_named_after_a_secret(
 ) -> None:
     monkeypatch.setenv("KEY", "s3cret/batchKey")
     system = make_program(files={"users": "${KEY} 500\nbatch_size 64"})
-    (tmp_path / "x.yaml").write_text(json.dumps({"system": system, "workload": "register"}))
+    (tmp_path / "x.yaml").write_text(
+        json.dumps({"system": system, "workload": "register", "driver": "live"})
+    )
     assert list_fuzzable_settings(load_plan(tmp_path / "x.yaml")) == ["batch_size"]
 
 

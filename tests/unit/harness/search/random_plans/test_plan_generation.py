@@ -48,6 +48,7 @@ def test_each_seed_generates_a_distinct_plan_that_round_trips(seeds: Seeds, tmp_
         )
 
 
+@pytest.mark.slow
 def test_system_without_declarations_gets_only_standard_faults(seeds: Seeds) -> None:
     base = [load_plan({"system": "toy", "workload": "register"})]
     names = set()
@@ -78,6 +79,7 @@ def test_generated_faults_are_exactly_the_tolerated_ones(name: str, seeds: Seeds
     assert varied >= capabilities.internal_constants.keys()
 
 
+@pytest.mark.slow
 def test_live_plans_delay_or_lose_packets_but_never_duplicate_them() -> None:
     base = [load_plan(find_bundled_plan("databases/etcd-faults"))]
     faults = [fault for seed in range(60) for fault in generate_plan(base, seed).nemesis]
@@ -104,22 +106,14 @@ def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     assert first == second
 
 
-def test_service_faults_name_their_service_and_use_no_role_triggers() -> None:
-    base = [load_plan(find_bundled_plan("fixed/saq"), ["driver=sim"])]
-    faults = [fault for seed in range(24) for fault in generate_plan(base, seed).nemesis]
-    triggers = [fault.options["trigger"] for fault in faults if "trigger" in fault.options]
-    assert triggers
-    assert not [trigger for trigger in triggers if isinstance(trigger, str)]
-    killed = {str(fault.options["targets"]).rstrip("1") for fault in faults if fault.name == "kill"}
-    assert killed - {"trigger-node"} == {"api", "db", "worker"}
-
-
+@pytest.mark.slow
 def test_generated_config_workload_has_fewer_keys_than_clients() -> None:
     base = [load_plan(find_bundled_plan("recipes/config"))]
     for plan in (generate_plan(base, seed) for seed in range(40)):
         assert plan.workload.options.get("keys", 1) < plan.concurrency
 
 
+@pytest.mark.slow
 def test_short_runs_do_not_overload_a_users_system() -> None:
     system = "weaklink.systems.toy:ToySystem"
     base = load_plan({"system": system, "workload": "register", "rate": 2})

@@ -1,0 +1,33 @@
+"""The core's tables of synonyms and finding codes, which also serve apps/, have no unused entry."""
+
+from __future__ import annotations
+
+import re
+
+from tests.unit.harness.contracts.test_findings import SOURCES
+from weaklink.checker.lookup import list_model_names
+from weaklink.harness.base.synonyms import SYNONYMS
+from weaklink.harness.cli.app import app
+from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
+from weaklink.harness.runner.plans.plan_schema import format_plan_schema
+from weaklink.nemesis.network import PARTITION_SHAPES
+from weaklink.nemesis.target import OTHERS
+
+
+def test_every_standard_name_exists() -> None:
+    names = set(re.findall(r'"([\w-]+)"', format_plan_schema()))
+    names.update(list_model_names(), ROLE_TARGETS, COUNT_TARGETS, PARTITION_SHAPES, app.commands)
+    names.add(OTHERS)
+    for command in (*app.commands.values(), *maelstrom_app.commands.values()):
+        for param in command.params:
+            names.update([param.name, *param.opts])
+    assert {entry.standard_name for entry in SYNONYMS} - names == set()
+
+
+def test_every_code_is_used() -> None:
+    used = {
+        name for source in SOURCES.values() for name in re.findall(r"\bFindingCode\.(\w+)", source)
+    }
+    assert set(FindingCode.__members__) - used == set()
