@@ -17,7 +17,7 @@ PARTS = {
     ),
     "docs": ("tests/test_docs.py",),
     "installation": ("tests/integration/cli/", "tests/integration/release/"),
-    "live": ("tests/integration/live/", "apps/tests/integration/checkpoints/"),
+    "live": ("tests/integration/live/",),
     "plans": ("tests/integration/plans/", "tests/integration/papers/"),
     "programs": (
         "tests/integration/live/test_external_programs.py",

@@ -156,7 +156,6 @@ def test_saved_plan_with_unmarked_component_says_what_to_mark(weaklink: RunPlanF
     [
         ({"workload": lambda: 1}, "the plan: workload: <lambda> must be a class or function at"),
         ({"workload": {"name": register_workload, "keys": 1}}, "workload.keys: unknown key"),
-        ({"workload": EveryNodeResponded}, "workload: a `User` class needs a system that is a"),
         ({"checkers": [register_workload]}, "the plan: checkers.0: tests.integration.api"),
         ({"rat": 5}, "the plan: rat: unknown key: did you mean 'rate'?"),
         ({"nemesis": [{"fault": combined_fault, "nod": "n1"}]}, "did you mean 'node'"),

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+import weaklink
+from tests.integration.api.test_api import PLAN, EveryNodeResponded
 from tests.integration.plans.test_plan_meaning import WEB_SERVER, list_error_paths
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]
@@ -30,3 +32,11 @@ def test_property_cannot_replace_another_check(name: str) -> None:
         checkers=["mine:other"],
         properties=[{"name": name, "always": {"get": "/count", "expect": 0}}],
     ) == ["properties.0.name"]
+
+
+def test_user_class_is_refused_for_a_bundled_system() -> None:
+    with pytest.raises(
+        weaklink.PlanError, match="workload: a `User` class needs a system that is a"
+    ) as raised:
+        weaklink.run({**PLAN, "workload": EveryNodeResponded})
+    assert len(raised.value.issues) == 1
