@@ -135,7 +135,8 @@ def test_harness_has_at_most_five_top_level_modules() -> None:
 def test_every_harness_package_belongs_to_a_layer_or_lists_its_importers() -> None:
     config = tomllib.loads((ROOT / "pyproject.toml").read_text())
     contracts = config["tool"]["importlinter"]["contracts"]
-    listed = {name for layer in contracts[0]["layers"] for name in layer.split(" | ")}
+    layers = [layer for contract in contracts for layer in contract.get("layers", ())]
+    listed = {name for layer in layers for name in layer.split(" | ")}
     listed |= {name for contract in contracts for name in contract.get("protected_modules", ())}
     assert import_graph().find_children("weaklink.harness") <= listed
 

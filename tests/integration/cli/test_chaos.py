@@ -201,6 +201,7 @@ system:
   command: [sleep, "{client}", --batch, 500]
   client: {http: {read: {get: "/{key}"}, write: {put: "/{key}", text: "{value}"}}}
 workload: register
+driver: live
 nodes: 1
 """
 START_FAILURE = ErrorInfo(

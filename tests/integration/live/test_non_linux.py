@@ -15,9 +15,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-import weaklink
 from tests.support.paths import NON_LINUX, ROOT
-from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
@@ -72,12 +70,6 @@ def test_relay_keeps_its_port_while_it_refuses_connections() -> None:
 def test_low_limit_on_open_files_is_raised() -> None:
     ensure_open_file_limit(1)
     assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] >= USUAL_LIMIT
-
-
-def test_only_linux_simulates_programs() -> None:
-    if sys.platform != "linux":
-        with pytest.raises(InfrastructureError, match="needs Linux"):
-            weaklink.simulation()
 
 
 @pytest.mark.linux

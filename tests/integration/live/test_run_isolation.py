@@ -51,7 +51,7 @@ Server(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 # A client of empty registers, which first runs the command in its arguments.
 CLIENT_SOURCE = """
 import json, subprocess, sys
-subprocess.run(sys.argv[1:], stdin=subprocess.DEVNULL)
+subprocess.run(sys.argv[1:], stdin=subprocess.DEVNULL, close_fds=False)  # As a shell would.
 for line in sys.stdin:
     print(json.dumps(dict(id=json.loads(line)["id"], type="ok")), flush=True)
 """

@@ -8,6 +8,7 @@ import pytest
 
 import weaklink
 from tests.integration.cli.test_unfinished_jobs import PLAN, check_usage_error_is_published
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.main import main
 
 
@@ -30,6 +31,6 @@ def test_misspelled_gap_code_is_rejected(capsys: pytest.CaptureFixture[str]) -> 
 
 def test_invalid_argument_is_rejected_before_the_first_event() -> None:
     events: list[object] = []
-    with pytest.raises(weaklink.UserError, match="depth"):
+    with pytest.raises(UserError, match="depth"):
         weaklink.sweep("good.yaml", depth=3, on_event=events.append)
     assert not events and not Path("results").exists()

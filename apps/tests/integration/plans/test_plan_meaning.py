@@ -9,6 +9,7 @@ import pytest
 import weaklink
 from tests.integration.api.test_api import PLAN, EveryNodeResponded
 from tests.integration.plans.test_plan_meaning import WEB_SERVER, list_error_paths
+from weaklink.harness.base.errors import PlanError
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]
 GET_HOME = {"operations": {"home": {"get": "/"}}}
@@ -36,7 +37,7 @@ def test_property_cannot_replace_another_check(name: str) -> None:
 
 def test_user_class_is_refused_for_a_bundled_system() -> None:
     with pytest.raises(
-        weaklink.PlanError, match="workload: a `User` class needs a system that is a"
+        PlanError, match="workload: a `User` class needs a system that is a"
     ) as raised:
         weaklink.run({**PLAN, "workload": EveryNodeResponded})
     assert len(raised.value.issues) == 1
