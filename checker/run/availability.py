@@ -59,6 +59,7 @@ class AvailabilityChecker:
     """
 
     name = "availability"
+    _analysis_class = RecoveryAnalysis
 
     def __init__(
         self,
@@ -109,7 +110,7 @@ class AvailabilityChecker:
             fault_stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip()
         )
         limit = self._recovery_time or MIN_RECOVERY_TIME
-        analysis = RecoveryAnalysis(history.calls, history, self._placement, limit)
+        analysis = self._analysis_class(history.calls, history, self._placement, limit)
         calls = [
             call for call in history.calls if call.invoke.index not in analysis.served_elsewhere
         ]

@@ -12,7 +12,7 @@ import sys
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from enum import Enum, IntEnum, auto
+from enum import IntEnum, auto
 from functools import cached_property
 from itertools import groupby
 
@@ -30,7 +30,6 @@ from weaklink.checker.run.attempts import (
     serve_concurrently,
 )
 from weaklink.checker.run.disruptions import (
-    ALL,
     ANY,
     MIN_FAILURES,
     SIGNIFICANCE,
@@ -43,11 +42,7 @@ from weaklink.checker.run.value_references import (
     scalar_fields,
 )
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import (
-    find_disturbed_periods,
-    find_fault_intervals,
-    find_upgraded_periods,
-)
+from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, find_fault_intervals
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import (
     READ_ONLY_TXN,
@@ -62,16 +57,12 @@ from weaklink.harness.client.served import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
-from weaklink.harness.history.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
-FULL_SAMPLE = 60  # This sample misses an error rate of 10% in one of 500 runs.
-SAMPLE_TIME = 10 * SECOND  # How long after the limit clients try to reach `FULL_SAMPLE`.
 # How many of the latest requests show the current failure rate. A system that lost everything ends
 # with about this many records, so the number must not be a common page size.
 RECENT_REQUESTS = 33
 _RECENT_TOLERANCE = 1.5  # By what factor that rate may exceed the one before the faults.
 _MAX_USUAL_SHARE = 0.9  # Even a system that never failed before may lose a few requests.
-_NO_NEW_ERRORS = OutcomeStandard(ALL, ALL, MIN_SAMPLE, min_duration=0)
 
 
 class RequestGroup(Struct, frozen=True):
@@ -90,21 +81,11 @@ class RequestGroup(Struct, frozen=True):
 ALL_REQUESTS = RequestGroup()
 
 
-class Symptom(Enum):
-    """What went wrong in a disruption. Only custom operations have any but the first."""
-
-    UNSERVED = auto()
-    NEW_ERRORS = auto()
-    ONLY_REJECTED = auto()
-    REJECTED_BY_UPGRADE = auto()
-    ERRORS_UNTIL_ROLLBACK = auto()
-
-
 class Disruption(Struct, frozen=True):
     """A period in which a group of requests did worse than before the faults.
 
     Attributes:
-        failures: The completions that had the symptom.
+        failures: The completions of the requests that did badly.
         attempts: The number of requests in the period.
         last_failure: When the last of them was sent.
         is_total: Whether all of the second half failed.
@@ -116,7 +97,6 @@ class Disruption(Struct, frozen=True):
         has_baseline: Whether the run shows that the group normally does better.
     """
 
-    symptom: Symptom
     group: RequestGroup
     failures: Sequence[Op]
     attempts: int
@@ -134,9 +114,6 @@ class SampleDepth(IntEnum):
 
     OPERATIONS = auto()  # One served request of each operation, and no node that still fails.
     NODES = auto()  # The same at each node, and recent requests that do as well as before.
-    SUSPECTS = auto()  # Also a full sample of each custom operation that has had a new error.
-    FULL = auto()  # A full sample of every custom operation.
-    AFTER_LIMIT = auto()  # A full sample after the limit, of each one that a fault has hit.
 
 
 class RecoveryAnalysis:
@@ -187,7 +164,7 @@ class RecoveryAnalysis:
         for group, attempts in self._operation_groups:
             found += self._find_disruptions(group, attempts)
         for group, attempts in self._commit_groups:
-            usual = _estimate_usual_share(attempts, self._after(attempts), _is_unserved)
+            usual = estimate_usual_share(attempts, self._after(attempts), is_unserved)
             found += self._find_unserved(group, attempts, OutcomeStandard(usual, ANY))
         for groups in (self._home_node_groups, self._group_by_named_node()):
             for group, attempts in groups.items():
@@ -242,7 +219,7 @@ class RecoveryAnalysis:
         return sorted(
             kind
             for kind, attempts in requests.items()
-            if self._after(attempts) and not _count_served(self._after(attempts))
+            if self._after(attempts) and not count_served(self._after(attempts))
         )
 
     def count_excuses(self) -> dict[str, int]:
@@ -266,7 +243,7 @@ class RecoveryAnalysis:
                 return Excuse.RECOVERY
             return Excuse.TRANSIENT
 
-        counts = Counter(map(find_excuse, filter(_is_unserved, self._all_attempts)))
+        counts = Counter(map(find_excuse, filter(is_unserved, self._all_attempts)))
         return {excuse.value: counts[excuse] for excuse in Excuse if counts[excuse]}
 
     def has_early_fault(self) -> bool:
@@ -274,42 +251,7 @@ class RecoveryAnalysis:
         needed = MIN_SAMPLE * len(self._placement.nodes)
         return bool(self._faults) and len(self._before(self._attempts)) < needed
 
-    def find_lasting_changes(self, *, allow_late_recovery: bool) -> Iterator[Disruption]:
-        """Yield the errors and rejections of custom operations that are new, and did not stop."""
-        deadline = self.faults_end + self._limit
-        if allow_late_recovery:
-            deadline = max([deadline, *(found.last_failure for found in self.disruptions)])
-        upgraded = find_upgraded_periods(self._nemesis)
-        rolled_back = [(start, end) for start, end in upgraded if end < sys.maxsize]
-        comparisons = (
-            (Symptom.NEW_ERRORS, _is_error_reply, [(deadline, sys.maxsize)]),
-            (Symptom.REJECTED_BY_UPGRADE, _is_rejected_despite_login, upgraded),
-            (Symptom.ERRORS_UNTIL_ROLLBACK, _is_unserved, rolled_back),
-        )
-        for f, attempts in self._by_f.items():
-            yield from self._find_lasting_rejections(f)
-            for symptom, has_symptom, periods in comparisons:
-                is_bad = _unless_seen_in(self._before(attempts), has_symptom)
-                lasting: list[Disruption] = []
-                for start, end in periods:
-                    sent = [attempt for attempt in attempts if attempt.completion.time < end]
-                    found = self._compare(
-                        symptom, RequestGroup(f), sent, is_bad, _NO_NEW_ERRORS, start + 1
-                    )
-                    lasting += [disruption for disruption in found if not disruption.is_over]
-                if 2 * len(lasting) > len(periods):
-                    yield lasting[-1]
-
-    def list_unresolved(self) -> list[str]:
-        """Return the custom operations whose errors have too few later requests for a verdict."""
-        return sorted(
-            f
-            for f, attempts in self._by_f.items()
-            if f in self._relapsed or (f in self._hit and not _count_served(self._after(attempts)))
-            if len(self._after(attempts, self._limit)) < MIN_SAMPLE
-        )
-
-    def needs_requests(self, now: Nanos, depth: SampleDepth) -> bool:
+    def needs_requests(self, depth: SampleDepth) -> bool:
         """Return whether a disruption continues, or the requests are too few to rule one out."""
         if any(not disruption.is_over for disruption in self.disruptions):
             return True
@@ -319,20 +261,14 @@ class RecoveryAnalysis:
             return True
         if depth is SampleDepth.OPERATIONS:
             return False
-        if any(not _count_served(self._after(sent)) for sent in self._list_home_requests()):
+        if any(not count_served(self._after(sent)) for sent in self._list_home_requests()):
             return True
 
         before = self._before(self._attempts)
-        failure_rate = 1 - _count_served(before) / len(before) if before else 0
+        failure_rate = 1 - count_served(before) / len(before) if before else 0
         recent = self._attempts[-RECENT_REQUESTS:]
         tolerated = math.ceil(RECENT_REQUESTS * failure_rate * _RECENT_TOLERANCE)
-        if len(recent) - _count_served(recent) > tolerated:
-            return True
-        if depth is SampleDepth.NODES:
-            return False
-        return bool(self.list_unresolved()) or any(
-            self._lacks_sample(f, now, depth) for f in self._by_f
-        )
+        return len(recent) - count_served(recent) > tolerated
 
     def time_to_recover(self) -> Nanos | None:
         """Return the time from the end of the last fault until all disruptions were over.
@@ -356,10 +292,6 @@ class RecoveryAnalysis:
         """Return whether the system may have recovered unobserved, while clients were idle."""
         after = self._after(self._attempts)
         return bool(after) and after[0].invoke.time - self.faults_end > SECOND
-
-    def count_earlier_requests(self, f: str) -> int:
-        """Return how many requests of an operation completed before the first fault."""
-        return len(self._before(self._by_f[f]))
 
     def list_refusing_nodes(self) -> list[NodeId]:
         """Return the damaged nodes, except those that served all their requests after the limit."""
@@ -385,7 +317,7 @@ class RecoveryAnalysis:
         if self.list_unserved_operations():
             return True
         return any(
-            not sent[-1].served and not _count_served(self._after(sent))
+            not sent[-1].served and not count_served(self._after(sent))
             for _, sent in (*self._operation_groups, *self._commit_groups)
         )
 
@@ -399,33 +331,35 @@ class RecoveryAnalysis:
         ]
 
     def _before(self, attempts: Sequence[Attempt]) -> list[Attempt]:
-        started = _sent_since(attempts, self._serving_since)
+        started = sent_since(attempts, self._serving_since)
         return [attempt for attempt in started if attempt.completion.time < self._faults_start]
 
     def _after(self, attempts: Sequence[Attempt], delay: Nanos = 0) -> Sequence[Attempt]:
-        return _sent_since(attempts, self.faults_end + delay)
+        return sent_since(attempts, self.faults_end + delay)
 
     def _compare(
         self,
-        symptom: Symptom,
         group: RequestGroup,
         attempts: Sequence[Attempt],
         is_bad: Callable[[Attempt], bool],
         standard: OutcomeStandard,
         since: Nanos,
+        delays_end: Nanos = 0,
     ) -> Iterator[Disruption]:
-        """Yield the periods since `since` in which a group's requests fell short of `standard`."""
-        sent = _sent_since(attempts, since)
+        """Yield the periods since `since` in which a group's requests fell short of `standard`.
+
+        The time allowed for recovery does not begin before `delays_end`.
+        """
+        sent = sent_since(attempts, since)
         times = [attempt.invoke.time for attempt in sent]
         outcomes = [not is_bad(attempt) for attempt in sent]
-        earliest = max(since, self.delays_end) if symptom is Symptom.UNSERVED else since
+        earliest = max(since, delays_end)
         for period in find_bad_periods(times, outcomes, standard, earliest, self._limit):
             start = period.start
             stop = period.stop
             is_total = not any(outcomes[(start + stop) // 2 : stop])
             earlier = attempts[: len(attempts) - len(sent) + (stop if is_total else start)]
             yield Disruption(
-                symptom,
                 group,
                 failures=[attempt.completion for attempt in sent[start:stop] if is_bad(attempt)],
                 attempts=stop - start,
@@ -443,9 +377,8 @@ class RecoveryAnalysis:
     def _find_unserved(
         self, group: RequestGroup, attempts: Sequence[Attempt], standard: OutcomeStandard
     ) -> list[Disruption]:
-        symptom = Symptom.UNSERVED
         return list(
-            self._compare(symptom, group, attempts, _is_unserved, standard, self.faults_end)
+            self._compare(group, attempts, is_unserved, standard, self.faults_end, self.delays_end)
         )
 
     def _find_disruptions(
@@ -453,7 +386,7 @@ class RecoveryAnalysis:
     ) -> list[Disruption]:
         """Return the disruptions of a group, followed by those of its keys."""
         after = self._after(attempts)
-        if len(after) - _count_served(after) < MIN_FAILURES:
+        if len(after) - count_served(after) < MIN_FAILURES:
             return []
         found = self._find_unserved(group, attempts, self._require_half(group, attempts))
         if len(self._before(attempts)) < MIN_SAMPLE:  # A low share may be normal.
@@ -462,19 +395,19 @@ class RecoveryAnalysis:
 
         # A brief burst of failures is ignored only if the run shows that it ended.
         if all(disruption.is_over for disruption in found) and not after[-1].served:
-            usual = _estimate_usual_share(peers, after, _is_unserved)
+            usual = estimate_usual_share(peers, after, is_unserved)
             standard = OutcomeStandard(usual, ANY, min_duration=0)
             bursts = self._find_unserved(group, attempts, standard)
             found += [burst for burst in bursts if not burst.is_over]
 
-        if not (group.f and _count_served(peers)):
+        if not (group.f and count_served(peers)):
             return found
         keys = self._group_by_key(group, attempts)
         for key_group, sent in keys.items():
             # A key that was never written may be rejected as unknown.
             exists = any(attempt.served or is_outage_error(attempt.completion) for attempt in sent)
-            if exists and len(sent) - _count_served(sent) >= MIN_FAILURES:
-                usual = _estimate_usual_share(peers, self._after(sent), _is_unserved)
+            if exists and len(sent) - count_served(sent) >= MIN_FAILURES:
+                usual = estimate_usual_share(peers, self._after(sent), is_unserved)
                 significance = SIGNIFICANCE / (len(keys) * len(sent))
                 standard = OutcomeStandard(usual, ANY, significance=significance)
                 found += self._find_unserved(key_group, sent, standard)
@@ -494,7 +427,7 @@ class RecoveryAnalysis:
         ]
         by_kind = group_by(attempts, lambda attempt: RequestGroup(attempt.kind))
         groups = [(ALL_REQUESTS, attempts), *by_kind.items()]
-        return [(group, sent) for group, sent in groups if _count_served(sent)]
+        return [(group, sent) for group, sent in groups if count_served(sent)]
 
     @cached_property
     def _commit_groups(self) -> list[tuple[RequestGroup, list[Attempt]]]:
@@ -513,14 +446,14 @@ class RecoveryAnalysis:
 
         A node that had too few requests before the faults is compared with the whole system.
         """
-        if not self._faults or not _count_served(self._after(attempts)):
+        if not self._faults or not count_served(self._after(attempts)):
             return OutcomeStandard(_MAX_USUAL_SHARE, ANY)
         sample: Sequence[Attempt] = self._before(attempts)
         if group.node and len(sample) < MIN_SAMPLE:
             sample = self._after(self._by_f[group.f] if group.f else self._attempts)
         usual = 1.0
         if len(sample) >= MIN_SAMPLE:  # Underestimate it, the more so the fewer requests it has.
-            usual = max(_count_served(sample), 1) / (len(sample) + 1)
+            usual = max(count_served(sample), 1) / (len(sample) + 1)
         return OutcomeStandard(min(usual, _MAX_USUAL_SHARE), usual / 2)
 
     def _omit_misdirected(self, attempts: Sequence[Attempt]) -> list[Attempt]:
@@ -578,7 +511,7 @@ class RecoveryAnalysis:
         kinds = {
             kind
             for kind, sent in self._by_f.items()
-            if _count_served(sent) and not may_block(sent[0].invoke)
+            if count_served(sent) and not may_block(sent[0].invoke)
         }
         by_node = group_by(attempts, lambda attempt: attempt.node)
         by_node.pop("", None)
@@ -622,79 +555,6 @@ class RecoveryAnalysis:
         for start in sorted({fault.start for fault in self._faults}, reverse=True):
             old = [a for a in attempts if reference.creation_time(a.invoke) < start]
             yield RequestGroup(reference.f, key=reference.field, created_before=start), old
-
-    def _find_lasting_rejections(self, f: str) -> Iterator[Disruption]:
-        """Yield the rejections that ended an operation's successes, for all or for old values."""
-        answered = [
-            attempt
-            for attempt in self._by_f[f]
-            if attempt.completion.type == OK or _is_rejected(attempt)
-        ]
-        if all(map(_is_rejected, answered)):
-            return
-        # The share of successes may fall gradually, as when ever more records have expired.
-        last_ok = max(i for i, attempt in enumerate(answered) if not _is_rejected(attempt))
-        recent = answered[max(0, last_ok - RECENT_REQUESTS) :]
-        usual = min(_estimate_usual_share(sent, sent, _is_rejected) for sent in (answered, recent))
-        standard = replace(_NO_NEW_ERRORS, usual=usual, required=ANY)
-        symptom = Symptom.ONLY_REJECTED
-        for found in self._compare(symptom, RequestGroup(f), answered, _is_rejected, standard, 0):
-            if not found.is_over:
-                yield found
-
-        for reference in self._references:
-            if reference.f != f:
-                continue
-            fault_free = [
-                attempt for attempt in answered if not self._spans_fault(reference, attempt)
-            ]
-            is_bad = _unless_seen_in(fault_free, _is_rejected)
-            for group, old in self._group_by_age(reference, self._after(answered)):
-                values = {reference.value_of(attempt.invoke) for attempt in old}
-                if len(values) >= MIN_SAMPLE and all(map(_is_rejected, old)):
-                    yield from self._compare(symptom, group, old, is_bad, _NO_NEW_ERRORS, 0)
-
-    def _spans_fault(self, reference: ValueReference, attempt: Attempt) -> bool:
-        """Return whether a fault was active between the creation of a value and this use of it."""
-        created = reference.creation_time(attempt.invoke)
-        return any(created <= f.end and f.start <= attempt.completion.time for f in self._faults)
-
-    @cached_property
-    def _hit(self) -> set[str]:
-        """The operations that had an unserved request since the first fault."""
-        failed = filter(_has_unserved_step, self._attempts)
-        return {a.invoke.f for a in failed if a.completion.time >= self._faults_start}
-
-    @cached_property
-    def _relapsed(self) -> set[str]:
-        """The operations with an unserved step after a fault had ended and service had resumed."""
-        names = set()
-        disturbed = merge_intervals(find_disturbed_periods(self._nemesis))
-        next_starts = [*(start for start, _ in disturbed[1:]), sys.maxsize]
-        for (_, end), next_start in zip(disturbed, next_starts, strict=False):
-            calm = [
-                attempt
-                for attempt in _sent_since(self._attempts, end)
-                if attempt.completion.time < next_start
-            ]
-            ends = (attempt.completion.time for attempt in calm if not _has_unserved_step(attempt))
-            resumed = _sent_since(calm, min(ends, default=sys.maxsize))
-            names |= {attempt.invoke.f for attempt in resumed if _has_unserved_step(attempt)}
-        return names
-
-    def _lacks_sample(self, f: str, now: Nanos, depth: SampleDepth) -> bool:
-        """Return whether more requests could show that a custom operation has new errors."""
-        attempts = self._by_f[f]
-        served = (a.completion.time for a in self._after(self._attempts) if a.served)
-        deadline = next(served, self.faults_end) + self._limit
-        if f in self._relapsed or (depth is SampleDepth.AFTER_LIMIT and f in self._hit):
-            late = _sent_since(attempts, deadline)
-            return len(late) < FULL_SAMPLE and now <= deadline + SAMPLE_TIME
-        after = self._after(attempts)
-        is_new_rejection = _unless_seen_in(self._before(attempts), _is_rejected)
-        if depth >= SampleDepth.FULL or any(map(is_new_rejection, after)):
-            return _count_served(after) < FULL_SAMPLE and now <= deadline
-        return False
 
 
 class RecoveryWatcher:
@@ -750,15 +610,19 @@ class RecoveryWatcher:
                 return True
         if len(self._calls) < self._next_analysis:
             return True
-        analysis = RecoveryAnalysis(
-            self._calls, History(self._nemesis_ops), self._placement, self._limit
-        )
-        if not analysis.needs_requests(now, self._depth):
+        if not self._is_undecided(now):
             self._is_satisfied = True
             return False
         # An analysis reads the whole run, so repeat it less often as the run grows.
         self._next_analysis = len(self._calls) + 1 + extra // 10 + len(self._calls) // 50
         return True
+
+    def _is_undecided(self, now: Nanos) -> bool:
+        """Analyze the run so far, and return whether it needs more requests."""
+        analysis = RecoveryAnalysis(
+            self._calls, History(self._nemesis_ops), self._placement, self._limit
+        )
+        return analysis.needs_requests(self._depth)
 
 
 def _ends_with(found: Disruption, other: Disruption) -> bool:
@@ -775,11 +639,11 @@ def _ends_with(found: Disruption, other: Disruption) -> bool:
     )
 
 
-def _sent_since(attempts: Sequence[Attempt], time: Nanos) -> Sequence[Attempt]:
+def sent_since(attempts: Sequence[Attempt], time: Nanos) -> Sequence[Attempt]:
     return attempts[bisect_left(attempts, time, key=lambda attempt: attempt.invoke.time) :]
 
 
-def _count_served(attempts: Sequence[Attempt]) -> int:
+def count_served(attempts: Sequence[Attempt]) -> int:
     return sum(1 for attempt in attempts if attempt.served)
 
 
@@ -802,7 +666,7 @@ def _without_baseline(found: Disruption) -> Disruption:
     return replace(found, has_baseline=False, is_overdue=False)
 
 
-def _estimate_usual_share(
+def estimate_usual_share(
     peers: Sequence[Attempt], suspects: Sequence[Attempt], is_bad: Callable[[Attempt], bool]
 ) -> float:
     """Estimate the share of good `peers`, apart from the longest bad series of `suspects`."""
@@ -818,33 +682,5 @@ def _list_keys(invocation: Op) -> list[str]:
     return [f"{name}={value}" for name, value in scalar_fields(invocation).items()]
 
 
-def _unless_seen_in(
-    baseline: Sequence[Attempt], is_bad: Callable[[Attempt], bool]
-) -> Callable[[Attempt], bool]:
-    """Restrict `is_bad` to the error codes that `baseline` does not have."""
-    known = {str(attempt.completion.code) for attempt in baseline}
-    return lambda attempt: is_bad(attempt) and str(attempt.completion.code) not in known
-
-
-def _is_unserved(attempt: Attempt) -> bool:
+def is_unserved(attempt: Attempt) -> bool:
     return not attempt.served
-
-
-def _has_unserved_step(attempt: Attempt) -> bool:
-    return not attempt.served or attempt.completion.served is False
-
-
-def _is_error_reply(attempt: Attempt) -> bool:
-    return not attempt.served and attempt.completion.code != "timeout"  # Busy machines time out.
-
-
-def _is_rejected(attempt: Attempt) -> bool:
-    """Return whether a request got a rejection that the plan does not declare."""
-    completion = attempt.completion
-    if completion.type == OK or completion.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
-        return False  # Another checker reports these.
-    return completion.served is True and completion.declared is not True
-
-
-def _is_rejected_despite_login(attempt: Attempt) -> bool:
-    return _is_rejected(attempt) and not is_access_denied(attempt.completion)

@@ -316,31 +316,6 @@ def find_disturbed_periods(history: History) -> list[tuple[Nanos, Nanos]]:
     return sorted(periods)
 
 
-def find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:
-    """Return the `(start, end)` of the last fault-free period of each upgraded version.
-
-    `end` is the start of the rollback, or `sys.maxsize` if there was none.
-    """
-    events = [
-        event
-        for event in nemesis_events(history)
-        if event.f in ("upgrade", "roll-back") and event.state != "skipped"
-    ]
-    ends = [
-        second.invoked_at
-        for first, second in pairwise(events)
-        if (first.f, second.f) == ("upgrade", "roll-back")
-    ]
-    if events and events[-1].f == "upgrade":
-        ends.append(sys.maxsize)
-    disturbed = find_disturbed_periods(history) if ends else []
-    periods = [
-        (max((until for since, until in disturbed if since < end), default=end), end)
-        for end in ends
-    ]
-    return [(start, end) for start, end in periods if start < end]
-
-
 def _make_fault_interval(
     event: NemesisEvent, kind: FaultKind, end: Nanos, ended: bool
 ) -> FaultInterval:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -25,7 +26,8 @@ from weaklink.apps.services.building.workload_builder import (
     get_python_declarations,
     list_properties,
 )
-from weaklink.checker.run.recovery import SampleDepth
+from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
+from weaklink.checker.run.recovery import RecoveryWatcher
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -33,7 +35,11 @@ from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH,
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.assembler import RunAssembler
-from weaklink.harness.runner.building.generators import SERVICE_TIMEOUT, ClientPolicy
+from weaklink.harness.runner.building.generators import (
+    SERVICE_TIMEOUT,
+    ClientPolicy,
+    WatcherFactory,
+)
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 
 
@@ -69,7 +75,7 @@ class ApplicationAssembler(RunAssembler):
         plan = self._plan
         policy = ClientPolicy(
             recovery_timeout=_choose_recovery_timeout(plan),
-            sample_depth=_choose_sample_depth(plan),
+            create_watcher=_choose_watcher(plan),
             awaits_startup=not tracks_steps(plan),  # A step may precede the first response.
             # Without a fault, nothing excuses the errors of custom operations.
             outlasts_failures=not has_custom_operations(plan),
@@ -110,10 +116,14 @@ def _choose_recovery_timeout(plan: Plan) -> Nanos:
     return LIVE_LASTING_FAULT_WATCH
 
 
-def _choose_sample_depth(plan: Plan) -> SampleDepth:
+def _choose_watcher(plan: Plan) -> WatcherFactory:
     if not has_custom_operations(plan):
-        return SampleDepth.NODES
+        return RecoveryWatcher
+    return partial(CustomOperationWatcher, sample=_choose_sample(plan))
+
+
+def _choose_sample(plan: Plan) -> OperationSample:
     if has_connection_errors(plan):  # A pool may use a broken connection only now and then.
-        return SampleDepth.AFTER_LIMIT
+        return OperationSample.AFTER_LIMIT
     # The many cases of a sweep must stay short unless something is suspicious.
-    return SampleDepth.SUSPECTS if tracks_steps(plan) else SampleDepth.FULL
+    return OperationSample.SUSPECTS if tracks_steps(plan) else OperationSample.FULL

@@ -8,6 +8,7 @@ from typing import Any
 from weaklink.apps.intercept.request_faults import find_affected_requests
 from weaklink.apps.intercept.steps import StepEffect
 from weaklink.apps.services.checkers.operation_remedies import suggest_remedy
+from weaklink.apps.services.checkers.recovery import CustomOperationAnalysis, Symptom
 from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.checker.run.availability import (
@@ -19,7 +20,7 @@ from weaklink.checker.run.availability import (
     explain_permanent_disruption,
 )
 from weaklink.checker.run.disruptions import MIN_FAILURES
-from weaklink.checker.run.recovery import Disruption, RecoveryAnalysis, Symptom
+from weaklink.checker.run.recovery import Disruption, RecoveryAnalysis
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
@@ -49,6 +50,8 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
         has_lasting_faults: Whether a fault may cause a long backoff or timeout. If late recovery is
             allowed, a disruption is then permanent only after ten minutes.
     """
+
+    _analysis_class = CustomOperationAnalysis
 
     def __init__(
         self,
@@ -85,6 +88,7 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
         longest: Outage,
         data: dict[str, Any],
     ) -> Violation | Finding | Gap | None:
+        assert isinstance(analysis, CustomOperationAnalysis)
         if self._has_custom_operations and faults and self._has_resumed_in_time(analysis):
             if problem := next(self._find_lasting_damage(analysis), None):
                 return problem
@@ -132,16 +136,17 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
         self, analysis: RecoveryAnalysis
     ) -> Iterator[Violation | Finding | Gap]:
         """Yield the signs that custom operations recovered only in part, the most serious first."""
+        assert isinstance(analysis, CustomOperationAnalysis)
         changes = analysis.find_lasting_changes(allow_late_recovery=self._allow_late_recovery)
         gaps = []
-        for found in sorted(changes, key=lambda change: change.symptom.value):
-            message = _describe_change(found)
+        for symptom, found in sorted(changes, key=lambda change: change[0].value):
+            message = _describe_change(symptom, found)
             undeclared = [op for op in found.failures if not op.declared]
             evidence = min(len(undeclared), analysis.count_earlier_requests(found.group.f))
-            if found.symptom is Symptom.ERRORS_UNTIL_ROLLBACK:
+            if symptom is Symptom.ERRORS_UNTIL_ROLLBACK:
                 yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
-            elif found.symptom is not Symptom.NEW_ERRORS:
-                yield _explain_rejection(found, is_python=self._is_python)
+            elif symptom is not Symptom.NEW_ERRORS:
+                yield _explain_rejection(symptom, found, is_python=self._is_python)
             elif self._allow_late_recovery or evidence < MIN_FAILURES:
                 if len(undeclared) < len(found.failures):  # Another checker has the undeclared.
                     gaps.append(Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY))
@@ -153,11 +158,11 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
         yield from gaps
 
 
-def _describe_change(found: Disruption) -> str:
+def _describe_change(symptom: Symptom, found: Disruption) -> str:
     group = found.group
     count = len(found.failures)
     code = found.failures[-1].code
-    if found.symptom is Symptom.ONLY_REJECTED:
+    if symptom is Symptom.ONLY_REJECTED:
         since = format_duration(found.failures[0].time)
         values = f" for {describe_old_values(group)}" if group.key else ""
         return f"since {since}, `{group.f}` has only been rejected{values} ({count:,} x {code})"
@@ -165,7 +170,7 @@ def _describe_change(found: Disruption) -> str:
         Symptom.NEW_ERRORS: "after the recovery time",
         Symptom.REJECTED_BY_UPGRADE: "after the upgrade",
         Symptom.ERRORS_UNTIL_ROLLBACK: "between the upgrade and its rollback",
-    }[found.symptom]
+    }[symptom]
     return (
         f"{count:,} of {found.attempts:,} `{group.f}` operations {period} got an error that none "
         f"got before the faults, such as {code}"
@@ -189,10 +194,10 @@ def _describe_silence(history: History) -> str:
     return f"; watched a silent connection for {(history.end_time - times[-1]) // SECOND} s"
 
 
-def _explain_rejection(found: Disruption, *, is_python: bool) -> Finding:
+def _explain_rejection(symptom: Symptom, found: Disruption, *, is_python: bool) -> Finding:
     """Return the finding that asks whether a lasting rejection is a normal answer."""
     return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
-        _describe_change(found),
+        _describe_change(symptom, found),
         remedy=suggest_remedy(
             FindingCode.RECOVERY_NOT_OBSERVED, found.failures[-1], is_python=is_python
         ),

@@ -30,20 +30,22 @@ from weaklink.nemesis.package import compose_packages
 # How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
 SERVICE_TIMEOUT = 30 * SECOND
 
+WatcherFactory = Callable[[ClientPlacement, Nanos, SampleDepth], RecoveryWatcher]
+
 
 class ClientPolicy(Struct, frozen=True):
     """How clients wait for the system at the start and at the end of a run.
 
     Attributes:
         recovery_timeout: How long they wait for a recovery if the plan has no `recovery_time`.
-        sample_depth: How many requests must be served to show a recovery.
+        create_watcher: Returns the watcher that decides when they have seen a recovery.
         awaits_startup: Whether faults may wait until the system has served a request.
         outlasts_failures: Whether a run without faults continues while its last requests fail.
         is_read: Returns whether an operation is one for a pinned reader.
     """
 
     recovery_timeout: Nanos = SERVICE_TIMEOUT
-    sample_depth: SampleDepth = SampleDepth.NODES
+    create_watcher: WatcherFactory = RecoveryWatcher
     awaits_startup: bool = True
     outlasts_failures: bool = True
     is_read: Callable[[Op], bool] = is_read
@@ -95,12 +97,12 @@ def build_generator(built: BuiltPlan, online: OnlineChecker | None, policy: Clie
         awaits_startup = needs_started_system and plan.ops is None and policy.awaits_startup
         # Simulated runs must stay short, and their final reads examine the nodes and keys.
         is_brief = not runs_processes and final_reads is not None
-        depth = SampleDepth.OPERATIONS if is_brief else policy.sample_depth
+        depth = SampleDepth.OPERATIONS if is_brief else SampleDepth.NODES
         main = gen.until_recovered(
             stoppable(ops),
             nemesis,
             timeout,
-            RecoveryWatcher(placement, recovery_limit, depth),
+            policy.create_watcher(placement, recovery_limit, depth),
             is_served=is_served,
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
         )

@@ -11,6 +11,7 @@ from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, invoke, ok
+from weaklink.harness.runner.building.generators import WatcherFactory
 
 NODES = ("n1", "n2", "n3")
 DEFECTS = ("down", "operation", "node", "operation at node", "key", "trickle")
@@ -62,13 +63,14 @@ class ModelServer:
         return ok(op, op.value)
 
 
-def run_model(seed: int, defect: str, *, is_custom: bool) -> tuple[History, ClientPlacement]:
+def run_model(
+    seed: int, defect: str, *, is_custom: bool, create_watcher: WatcherFactory = RecoveryWatcher
+) -> tuple[History, ClientPlacement]:
     """Run clients for as long as the watcher asks."""
     rng = Random(seed)
     server = ModelServer(rng, defect, is_custom=is_custom)
     placement = ClientPlacement(NODES, rng.randint(3, 5))
-    depth = SampleDepth.FULL if is_custom else SampleDepth.NODES
-    watcher = RecoveryWatcher(placement, 5 * SECOND, depth)
+    watcher = create_watcher(placement, 5 * SECOND, SampleDepth.NODES)
     faults = {server.killed: ("kill", "installed"), server.restarted: ("start", "healed")}
     time_limit = server.restarted + rng.choice((0, 2, 10)) * SECOND
     events: list[Op] = []

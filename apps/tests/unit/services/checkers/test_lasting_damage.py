@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from tests.support.fakes.model_server import CUSTOM_DEFECTS, DEFECTS, run_model
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
+from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.checker import CheckResult
 
@@ -77,7 +79,8 @@ def test_history_without_served_flags_is_classified_by_error_codes(
 
 def judge_model(seed: int, defect: str) -> set[str]:
     """Return the verdicts and the gaps of a run with custom operations."""
-    history, placement = run_model(seed, defect, is_custom=True)
+    create_watcher = partial(CustomOperationWatcher, sample=OperationSample.FULL)
+    history, placement = run_model(seed, defect, is_custom=True, create_watcher=create_watcher)
     checker = ApplicationAvailabilityChecker(placement=placement, has_custom_operations=True)
     results = [checker.check(history, UnlimitedBudget())]
     if defect in ("", "rare errors"):
