@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -23,7 +25,7 @@ from weaklink.apps.sweep.sweep_cases import SweepCase, make_case_plan
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.reproduction.repro_command import format_sweep_command
+from weaklink.harness.runner.reproduction.repro_command import executable_name, format_env_prefix
 from weaklink.harness.search.case_source import PlannedRun
 
 # A session ends automatically. These limits only determine when its worker is given up.
@@ -124,7 +126,7 @@ class RunPlanner:
             options += ["--depth", "2"]
         if INTERACTIVE_COMMAND in self.plan.workload.options.get(COMMAND, ())[:1]:
             options.insert(0, "--interactive")
-        return format_sweep_command(
+        return _format_sweep_command(
             self._save(self.plan, "scenario").plan, options, self._results_dir
         )
 
@@ -152,3 +154,11 @@ class RunPlanner:
 def _add_session(plan: Plan, spec: SessionSpec) -> Plan:
     # The run gets a copy, with exactly the values that a replay of its saved plan will read.
     return plan.with_section(SweepSection, sweep_session=decode_session(encode_session(spec)))
+
+
+def _format_sweep_command(plan: Plan, options: Sequence[str], results_dir: Path) -> str:
+    """Return the shell command that sweeps a saved plan with these command-line options."""
+    argv = [executable_name(), "sweep", str(plan.path), *options]
+    if results_dir != Path("results"):
+        argv += ["--results-dir", str(results_dir)]
+    return format_env_prefix(plan.shell_variables) + shlex.join(argv)

@@ -59,7 +59,6 @@ class EvidenceChecker:
         thresholds: The plan's thresholds. Only those that the plan sets apply.
         nodes: The nodes that clients send requests to.
         has_checks: Whether the plan has a property, or names any other check.
-        is_python: Whether the operations are written in Python.
     """
 
     name = "evidence"
@@ -71,9 +70,7 @@ class EvidenceChecker:
         nodes: Sequence[NodeId],
         *,
         has_checks: bool,
-        is_python: bool = False,
     ) -> None:
-        self._is_python = is_python
         self._operations = operations
         self._thresholds = thresholds
         self._nodes = nodes
@@ -138,8 +135,6 @@ class EvidenceChecker:
                 yield _explain_never_invoked(name, blocked_by, self._suggest_minimum(name, 0))
 
     def _suggest_minimum(self, name: str, count: int) -> str:
-        if self._is_python:
-            return f"decorate `{name}` with `@weaklink.operation(min_ok_ops={count})`"
         return f"set `min_ok_ops: {count}` on the operation `{name}`"
 
     def _check_reads(self, history: History) -> Iterator[Finding]:

@@ -114,7 +114,7 @@ class FaultsAppliedChecker:
             if problem:
                 problems.append(problem)
         if self._required and self._requires_overlap and not problems:
-            if problem := _check_overlap(history, faults):
+            if problem := self._check_overlap(history, faults):
                 problems.append(problem)
 
         if problems and self._required:
@@ -122,19 +122,16 @@ class FaultsAppliedChecker:
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         return CheckResult(Verdict.VALID, None, data)
 
-
-def _check_overlap(history: History, faults: Sequence[FaultInterval]) -> Finding | None:
-    """Return a finding if there were faults, but no operation was in progress during any."""
-    if any(fault.kind == "step" for fault in faults):
-        return None  # It interrupted a request, which may belong to a job that outlasts its client.
-    # A reset takes no time. It affects the operations that use the connections later.
-    if all(fault.kind == "reset" for fault in faults) or any(
-        counts.attempted_during_faults for counts in count_operations(history, faults).values()
-    ):
-        return None
-    return FindingCode.NO_OPERATION_DURING_FAULTS.finding(
-        "no operation was attempted while a fault was active"
-    )
+    def _check_overlap(self, history: History, faults: Sequence[FaultInterval]) -> Finding | None:
+        """Return a finding if there were faults, but no operation was in progress during any."""
+        # A reset takes no time. It affects the operations that use the connections later.
+        if all(fault.kind == "reset" for fault in faults) or any(
+            counts.attempted_during_faults for counts in count_operations(history, faults).values()
+        ):
+            return None
+        return FindingCode.NO_OPERATION_DURING_FAULTS.finding(
+            "no operation was attempted while a fault was active"
+        )
 
 
 def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEvent]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 # These count even inside a longer word, as in PGPASSWORD.
-_STEMS = (
+SECRET_STEMS = (
     "passw(?:or)?d|passphrase|secret|token|credential|private|bearer|_pwd"
     "|(?:api|access|signing|encryption)[-_]?key"
 )
@@ -14,10 +14,9 @@ _WORDS = "(?<![a-z])(?:auth|authorization|cookie|salt|jwt|pat|pw|dsn|webhook)|(?
 _ENDINGS = "session|cookie|csrf|xsrf|jwt|authorization|(?<![a-z])(?:auth|sid)"
 
 _AT_END = re.compile(
-    rf"(?i)(?:(?:{_STEMS}|{_ENDINGS})s?[-_]?(?:id|key|value)?|(?:{_WORDS})(?:[-_]?key)?)$"
+    rf"(?i)(?:(?:{SECRET_STEMS}|{_ENDINGS})s?[-_]?(?:id|key|value)?|(?:{_WORDS})(?:[-_]?key)?)$"
 )
-_ANYWHERE = re.compile(rf"(?i){_STEMS}|(?:{_WORDS}|(?<![a-z])key)(?![a-z])")
-_IN_HEADER = re.compile(rf"(?i){_STEMS}|auth|cookie|session|signature|key\b")
+_ANYWHERE = re.compile(rf"(?i){SECRET_STEMS}|(?:{_WORDS}|(?<![a-z])key)(?![a-z])")
 
 
 def is_secret_field(name: str) -> bool:
@@ -36,8 +35,3 @@ def contains_secret_word(name: str) -> bool:
 def is_secret_variable(name: str) -> bool:
     """Return whether the name of an environment variable suggests a secret."""
     return is_secret_field(name) or contains_secret_word(name)
-
-
-def is_secret_stub_header(name: str) -> bool:
-    """Return whether a header that is meant for a third-party API may hold a credential."""
-    return is_secret_field(name) or bool(_IN_HEADER.search(name))

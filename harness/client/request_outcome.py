@@ -1,6 +1,6 @@
-"""Classify the requests of a custom operation, and combine them into its completion.
+"""Classify the response to a request that was sent to a service.
 
-YAML and Python operations share this module. It implements the table under "Outcomes of operations"
+This module implements the table under "Outcomes of operations"
 in apps/docs/reference/operations.md. Only the protocol and the plan decide an outcome. A guess from
 a name gives `SUSPECTED_ERROR`, which makes the run unknown.
 """
@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 import httpx
-from msgspec import UNSET, Struct, to_builtins
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.json_path import PathNotFoundError
@@ -28,8 +28,8 @@ from weaklink.harness.client.response import (
 )
 from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
-from weaklink.harness.history.op import FAIL, INFO, OK, Op
-from weaklink.harness.history.operation_report import SUSPECTED_ERROR, OperationReport
+from weaklink.harness.history.op import FAIL, INFO, OK
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _UNSERVED_CLIENT_ERRORS = (401, 403, 407, 408, 429)
@@ -218,70 +218,3 @@ def _classify_login_redirect(
 def describe_request(request: httpx.Request) -> str:
     """Return the method and the path. The query is omitted, because it may have a token."""
     return f"{request.method} {request.url.path}"
-
-
-def may_be_truncated(response: ServiceResponse) -> bool:
-    """Return whether a successful response may have been cut off without the client noticing.
-
-    That is possible if only the end of the connection marks the end of a body that is not JSON.
-    """
-    is_framed = "content-length" in response.headers or "transfer-encoding" in response.headers
-    is_json = not response.is_text and response.body is not None
-    return 200 <= response.status < 204 and not (is_framed or is_json)
-
-
-def combine_outcomes(requests: Sequence[RequestOutcome]) -> RequestOutcome:
-    """Return the outcome of an operation: its type, and the most serious error of its requests.
-
-    The operation had no effect if the plan declares that, or if each request was either rejected
-    or a successful read.
-    """
-    cause = max(
-        (request for request in requests if request.code),
-        key=lambda request: (
-            request.type != OK,
-            not request.is_declared,
-            request.code == SUSPECTED_ERROR,
-            not request.is_served,
-            not request.is_read,
-        ),
-        default=RequestOutcome(),
-    )
-    if cause.type == OK or cause.is_declared:
-        return cause
-    had_no_effect = all(
-        request.type == FAIL or (request.type == OK and request.is_read) for request in requests
-    )
-    return replace(cause, type=FAIL if had_no_effect else INFO)
-
-
-def complete_operation(
-    op: Op, outcome: RequestOutcome, *, checks: int = 0, reuses_login: bool = False
-) -> Op:
-    """Return the completion of a custom operation.
-
-    Args:
-        op: The invocation, with the fields and the node of the completion.
-        outcome: The outcome of the whole operation.
-        checks: As in `OperationReport`.
-        reuses_login: Whether the client logged in before this operation began. A session that is
-            refused right after its login has not expired.
-    """
-    has_expired = reuses_login and outcome.needs_login and not outcome.is_served
-    report = OperationReport(
-        checks,
-        outcome.is_read,
-        outcome.status,
-        outcome.condition,
-        has_expired,
-        outcome.remedy,
-        outcome.is_error_handled,
-    )
-    return replace(
-        op,
-        type=outcome.type,
-        error=[outcome.code, outcome.detail] if outcome.detail else outcome.code or UNSET,
-        served=(outcome.is_served or has_expired) if outcome.code else UNSET,
-        declared=outcome.is_declared or UNSET,
-        report=to_builtins(report) or UNSET,
-    )

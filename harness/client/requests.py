@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import Annotated, Any, ClassVar, Literal
 
-from msgspec import UNSET, Meta, Struct, UnsetType, field
+from msgspec import UNSET, Meta, UnsetType, field
 
 from weaklink.harness.base.options import (
     OneOrMany,
@@ -27,8 +27,6 @@ HTTP_METHODS = ("get", "put", "post", "patch", "delete")
 CONDITION_KEYS = ("ok_if", "fail_if", "unknown_if", "not_found_if")
 BODY_KEYS = ("json", "form", "text")
 _HTTP_ONLY_KEYS = (*BODY_KEYS, "headers", "ok_on", "fail_on", "not_found_on", "next_page")
-# As the `value_path` of a command: select its error message, or None if it exits with 0.
-EXIT_STATUS = "exit"
 
 
 class RequestKind(StrEnum):
@@ -232,56 +230,6 @@ class ServiceRequest(HttpRequest):
         if self.redis:
             return RequestKind.REDIS
         return RequestKind.RUN if self.run else RequestKind.HTTP
-
-
-class ChainedQuery(ServiceRequest):
-    """The last request of a query that a plan writes as a list.
-
-    Attributes:
-        preceding: The requests to send first. Later requests can use what they capture.
-    """
-
-    preceding: tuple[ServiceRequest, ...] = ()
-
-
-class QueryFailure(StrEnum):
-    """Why a query has no result."""
-
-    UNSERVED = "unserved"
-    TIMEOUT = "timeout"
-    SERVED = "served"  # A healthy system can give this answer, so no fault excuses it.
-    DECLARED = "declared"  # The plan expects this response, as with `fail_on`.
-
-
-class ListOutline(Struct, frozen=True):
-    """A list that a query read from a single response, so that it may be only one page.
-
-    Attributes:
-        size: The number of elements.
-        members: The strings, integers and booleans outside the list, by their paths.
-    """
-
-    size: int
-    members: dict[str, Any] = {}
-
-
-class QueryResult(Struct, frozen=True):
-    """The result of a query.
-
-    Attributes:
-        value: JSON data. For SQL without `value_path`, it is a list of rows, each a list.
-        is_text: Whether the protocol has only text, so that the number 5 arrives as "5". This is
-            the case for Redis, and for a body or a command's output that is not JSON.
-        not_found: Whether the response says that the resource does not exist. `value` is then None.
-        outline: The list that the result comes from, unless it is known to be complete.
-        suspected_error: If a successful response looks like an error, a condition that matches it.
-    """
-
-    value: Any
-    is_text: bool = False
-    not_found: bool = False
-    outline: ListOutline | None = None
-    suspected_error: str = ""
 
 
 def check_one_of(options: Options) -> Iterator[OptionError]:

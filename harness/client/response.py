@@ -20,7 +20,6 @@ from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     check_placeholders,
     format_text,
-    render_text,
 )
 from weaklink.harness.client.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
 
@@ -141,36 +140,6 @@ def classify_response(
     if is_success and any(condition.applies_to(response.status) for condition in request.ok_if):
         raise IndeterminateError("unconfirmed", f"`ok_if` does not match: {response.excerpt()}")
     return DeclaredOutcome.OK if is_success else None
-
-
-class CaptureProblem(Struct, frozen=True):
-    """A path in `capture` that selects nothing or null, and the message that says so."""
-
-    path: str
-    message: str
-
-
-def capture_fields(
-    request: HttpRequest, response: ServiceResponse, placeholders: Mapping[str, Any]
-) -> tuple[dict[str, Any], CaptureProblem | None]:
-    """Return the fields that a request captures from its response, and the first that it lacks."""
-    fields = dict[str, Any]()
-    problem = None
-    for name, template in request.capture.items():
-        path = render_text(template, placeholders)
-        try:
-            value = response.select(path)
-        except PathNotFoundError:
-            value = None
-        register_if_credential(name, path, value)
-        if value is not None:
-            fields[name] = value
-        elif problem is None:
-            body = response.excerpt() or "an empty response"
-            problem = CaptureProblem(
-                path, f"cannot capture {name}: {path!r} selects nothing from {body}"
-            )
-    return fields, problem
 
 
 def register_if_credential(name: str, path: str, value: Any) -> None:

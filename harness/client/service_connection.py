@@ -1,12 +1,10 @@
-"""Send one request of a custom operation in its protocol, and classify the result."""
+"""Send one request to a service in its protocol, and classify the result."""
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 import shlex
-import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -14,7 +12,6 @@ from urllib.parse import unquote, urlsplit
 import httpx
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import parse_body
 from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.client.http import render_request
@@ -35,7 +32,6 @@ from weaklink.harness.client.request_outcome import (
 from weaklink.harness.client.request_rendering import render_value
 from weaklink.harness.client.requests import RequestKind, ResponseCondition, ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
-from weaklink.harness.client.retries import RETRY_INTERVAL_S, should_retry
 from weaklink.harness.client.services import CommandResult, RequestTarget
 from weaklink.harness.client.sql import SqlRequestExecutor, SqlStatement
 from weaklink.harness.client.sql_session import SqlClient
@@ -106,27 +102,6 @@ class ServiceConnection:
         except Exception as error:  # A client library can raise anything.
             code, detail = complete_from_exception(invoke(""), error, ()).error
             return RequestOutcome(INFO, code, detail, is_served=False), None
-
-    async def send_with_retries(
-        self,
-        placeholders: Mapping[str, Any],
-        session: HttpSession,
-        period: Nanos,
-        attempt_s: float | None,
-    ) -> tuple[ClassifiedResponse, list[RequestOutcome]]:
-        """Retry an HTTP request for `period`, and return the last attempt and the earlier ones.
-
-        `attempt_s` is the time limit of each attempt.
-        """
-        self._http = self._http or NodeHttpConnection(self.target.node, attempt_s)
-        deadline = time.monotonic() + period / SECOND
-        retried = list[RequestOutcome]()
-        while True:
-            outcome, response = await self.send(placeholders, session)
-            if not should_retry(outcome, deadline - time.monotonic()):
-                return (outcome, response), retried
-            retried.append(outcome)
-            await asyncio.sleep(RETRY_INTERVAL_S)
 
     async def _send_http(
         self, placeholders: Mapping[str, Any], session: HttpSession

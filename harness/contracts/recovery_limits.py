@@ -5,5 +5,3 @@ from __future__ import annotations
 from weaklink.harness.base.durations import SECOND
 
 SIMULATED_MAX_DELAY = 600 * SECOND
-# A delay that has doubled throughout a fault of 35 s ends within this time after it.
-LIVE_LASTING_FAULT_WATCH = 60 * SECOND

@@ -29,7 +29,6 @@ NO_DISK = 0  # The disk ID of a node that has yet to be registered.
 HEAD = "head"
 MIDDLE = "middle"
 TAIL = "tail"
-JOIN_POSITIONS = (HEAD, MIDDLE, TAIL)
 
 
 class ChainConfig(Struct, frozen=True, array_like=True):

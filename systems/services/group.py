@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
+from weaklink.harness.client.request_validation import check_and_route_request
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.client.service_request import make_sender, resolve_request
 from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem, RequestTarget
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -101,7 +101,9 @@ class ServiceGroup(MultiServiceSystem):
         errors: list[OptionError] = []
         for name, request in setup_requests.items():
             with collect_errors(errors, "services", name):
-                self._setup_requests[name] = resolve_request(self, request)
+                self._setup_requests[name] = check_and_route_request(
+                    self, request, self.placeholder_names
+                )
         raise_errors(errors)
         self.setup_tasks: Collection[str] = self._setup_requests.keys()
 
@@ -288,7 +290,9 @@ class ServiceGroup(MultiServiceSystem):
 
     async def run_setup_task(self, name: str, addresses: NodeAddresses) -> None:
         """Send the start-up request `name`. Raise InfrastructureError unless it succeeds."""
-        await send_setup_request(name, self._setup_requests[name], make_sender(self, addresses))
+        request = self._setup_requests[name]
+        target = self.resolve_target(request, addresses, node_index=0)
+        await send_setup_request(request, target, self.url_placeholders(addresses))
 
     async def ready(self, node: NodeAddress) -> bool:
         """Delegate the readiness check to the node's service."""

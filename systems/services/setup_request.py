@@ -2,31 +2,37 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from msgspec.structs import replace
 
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE
-from weaklink.harness.client.service_request import RequestSender
+from weaklink.harness.client.service_connection import ServiceConnection
+from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
-from weaklink.harness.history.op import FAIL, OK, invoke
+from weaklink.harness.history.op import FAIL, OK
 
 _TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
 _PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")
 
 
-async def send_setup_request(name: str, request: ServiceRequest, sender: RequestSender) -> None:
-    """Send a request once, and close `sender`. Raise InfrastructureError unless it succeeds."""
+async def send_setup_request(
+    request: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
+) -> None:
+    """Send a request once. Raise InfrastructureError unless it succeeds."""
     if request.kind is RequestKind.SQL:
         request = replace(request, on_no_rows=request.on_no_rows or "ok")
+    connection = ServiceConnection(request, target)
     try:
-        completion = await sender.perform(invoke(name, {}), [request], HttpSession())
+        outcome, _ = await connection.send(placeholders, HttpSession())
     finally:
-        await sender.close()
-    if completion.type != OK and completion.code != NOT_FOUND_CODE:
-        error = completion.error
-        parts = [str(part) for part in error] if isinstance(error, list) else [str(error)]
-        is_permanent = completion.type == FAIL and _is_permanent(request.kind, *parts[:2])
+        await connection.close()
+    if outcome.type != OK and outcome.code != NOT_FOUND_CODE:
+        parts = [outcome.code, outcome.detail] if outcome.detail else [outcome.code]
+        is_permanent = outcome.type == FAIL and _is_permanent(request.kind, *parts)
         raise make_setup_error(": ".join(parts), is_permanent=is_permanent)
 
 

@@ -27,11 +27,12 @@ from weaklink.apps.services.building.workload_builder import (
     list_properties,
 )
 from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
+from weaklink.apps.services.properties.watch_periods import LIVE_LASTING_FAULT_WATCH
 from weaklink.checker.run.recovery import RecoveryWatcher
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.recovery_limits import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
+from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.assembler import RunAssembler

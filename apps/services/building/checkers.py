@@ -12,12 +12,13 @@ from weaklink.apps.plan_sections import (
 )
 from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
+from weaklink.apps.services.checkers.evidence import PythonEvidenceChecker
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
+from weaklink.apps.services.op_templates import parse_login
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.evidence import EvidenceChecker
-from weaklink.harness.client.op_templates import parse_login
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.runner.building.checkers import CheckerBuilder, names_any_check
 from weaklink.harness.runner.building.plan_builder import CheckablePlan
@@ -31,11 +32,11 @@ class ApplicationCheckerBuilder(CheckerBuilder):
 
     def _build_evidence_checker(self) -> Checker:
         plan = self._plan
-        return EvidenceChecker(
+        checker_class = PythonEvidenceChecker if has_user_class(plan) else EvidenceChecker
+        return checker_class(
             self._describe_operations(),
             plan.thresholds,
             self._built.nodes,
-            is_python=has_user_class(plan),
             has_checks=bool(list_properties(self._built)) or names_any_check(plan),
         )
 

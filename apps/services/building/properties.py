@@ -11,6 +11,12 @@ from msgspec.structs import replace
 from weaklink.apps.intercept.lasting_faults import has_lasting_faults
 from weaklink.apps.plan_sections import ApplicationSection, get_session, has_python_code
 from weaklink.apps.services.building.python_code import import_python_code
+from weaklink.apps.services.op_templates import (
+    OperationTemplate,
+    has_login,
+    parse_custom_operations,
+    parse_login,
+)
 from weaklink.apps.services.properties.language_limits import add_python_hint, reject_expressions
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.properties.syntax import Property, QueryProperty, parse_properties
@@ -23,12 +29,6 @@ from weaklink.harness.base.options import (
     OptionErrors,
     collect_errors,
     raise_errors,
-)
-from weaklink.harness.client.op_templates import (
-    OperationTemplate,
-    has_login,
-    parse_custom_operations,
-    parse_login,
 )
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver_kind import DriverMode

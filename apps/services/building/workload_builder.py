@@ -17,6 +17,7 @@ from weaklink.apps.plan_sections import (
 )
 from weaklink.apps.services.building.properties import build_properties, fill_in_periods
 from weaklink.apps.services.building.python_code import import_python_code
+from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties.python_declarations import (
     PythonDeclarations,
     find_declarations,
@@ -27,7 +28,6 @@ from weaklink.apps.services.workload.generator import build_sampled_workload
 from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, convert_options
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.system import System
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions

@@ -19,6 +19,7 @@ from weaklink.apps.services.properties.evaluations import (
 from weaklink.apps.services.properties.evidence import find_missing_evidence
 from weaklink.apps.services.properties.expectations import assess_evaluation
 from weaklink.apps.services.properties.operations import OperationLog, get_fields
+from weaklink.apps.services.properties.query_types import QueryFailure
 from weaklink.apps.services.properties.syntax import (
     Property,
     PropertyKind,
@@ -49,7 +50,7 @@ from weaklink.harness.analysis.fault_windows import (
     FaultWindows,
 )
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.client.requests import QueryFailure, RequestKind
+from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import pluralize

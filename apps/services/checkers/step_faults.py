@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.request_faults import BrokenConnection, find_open_broken_connections
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
 
@@ -20,6 +24,12 @@ class StepFaultsAppliedChecker(FaultsAppliedChecker):
             return result
         kept = find_open_broken_connections(history.ops)
         return replace(result, gaps=tuple(map(_make_connection_gap, kept)))
+
+    def _check_overlap(self, history: History, faults: Sequence[FaultInterval]) -> Finding | None:
+        # A step fault interrupted a request, which may belong to a job that outlasts its client.
+        if any(fault.kind == "step" for fault in faults):
+            return None
+        return super()._check_overlap(history, faults)
 
 
 def _make_connection_gap(kept: BrokenConnection) -> Gap:

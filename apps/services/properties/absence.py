@@ -16,12 +16,13 @@ from typing import Any
 from weaklink.apps.services.properties.assessment import Assessment, ambiguous_result
 from weaklink.apps.services.properties.evaluations import QueryLookup
 from weaklink.apps.services.properties.operations import Fields, select_field
+from weaklink.apps.services.properties.query_types import EXIT_STATUS
 from weaklink.apps.services.properties.result_shapes import show_value
 from weaklink.apps.services.properties.syntax import Emptiness, QueryProperty
 from weaklink.apps.services.properties.values import are_equal, equality_key, format_query_value
 from weaklink.harness.base.json_path import list_members
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.requests import EXIT_STATUS, RequestKind
+from weaklink.harness.client.requests import RequestKind
 
 _UNUSED_OFFSET = 1_000_003  # Beyond the sequential IDs of a run, and within a 32-bit column.
 _OTHER_DIGITS = str.maketrans("0123456789", "5678901234")

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.client.requests import QueryFailure
+from weaklink.apps.services.properties.query_types import QueryFailure
 from weaklink.harness.contracts.findings import FindingCode
 
 

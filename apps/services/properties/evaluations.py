@@ -9,9 +9,9 @@ from typing import Any
 from msgspec import Struct, convert, to_builtins
 from msgspec.structs import replace
 
+from weaklink.apps.services.properties.query_types import ListOutline, QueryFailure
 from weaklink.apps.services.properties.syntax import Property, QueryProperty
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.requests import ListOutline, QueryFailure
 from weaklink.harness.history.op import PROPERTY_F, Op, observation
 
 

@@ -9,8 +9,8 @@ from weaklink.apps.services.properties.assessment import (
     undecided,
 )
 from weaklink.apps.services.properties.evaluations import QueryAnswer
+from weaklink.apps.services.properties.query_types import QueryFailure
 from weaklink.apps.services.properties.syntax import Property, PythonProperty
-from weaklink.harness.client.requests import QueryFailure
 from weaklink.harness.contracts.findings import FindingCode
 
 _SEE_LOGS = "Look for the cause in the service's log."

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
+from weaklink.apps.services.op_templates import COUNT_FIELD, RESULT_FIELD
 from weaklink.apps.services.properties import counting
 from weaklink.apps.services.properties.assessment import (
     HOLDS,
@@ -24,6 +25,7 @@ from weaklink.apps.services.properties.evaluations import Evaluation, QueryAnswe
 from weaklink.apps.services.properties.failed_queries import assess_error
 from weaklink.apps.services.properties.operations import OperationLog, get_fields, select_field
 from weaklink.apps.services.properties.partial_lists import question_partial_list
+from weaklink.apps.services.properties.query_types import ListOutline, QueryFailure
 from weaklink.apps.services.properties.result_shapes import are_comparable, show_value
 from weaklink.apps.services.properties.syntax import (
     ExpectEach,
@@ -35,8 +37,7 @@ from weaklink.apps.services.properties.values import equality_key, parse_like
 from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.op_templates import COUNT_FIELD, RESULT_FIELD
-from weaklink.harness.client.requests import ListOutline, QueryFailure, ServiceRequest
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
 
 # A failed assertion hides later comparisons, so it must be farther from holding than any of them.

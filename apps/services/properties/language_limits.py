@@ -10,13 +10,13 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
-from weaklink.harness.client.op_templates import (
+from weaklink.apps.services.op_templates import (
     COUNT_FIELD,
     GENERATED_PLACEHOLDER,
     OperationTemplate,
     find_strings,
 )
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 
 PYTHON_HINT = (
     "for sums, deleted records and anything else that YAML cannot state, write the check in "

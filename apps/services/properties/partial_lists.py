@@ -13,9 +13,9 @@ from weaklink.apps.services.properties.assessment import (
     PossiblePage,
     ambiguous_result,
 )
+from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.apps.services.properties.result_shapes import show_value
 from weaklink.apps.services.properties.syntax import Emptiness, Occurrence, QueryProperty
-from weaklink.harness.client.requests import ListOutline
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 
+from weaklink.apps.services.op_templates import ALL_FIELDS
 from weaklink.apps.services.properties.syntax import PythonProperty
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.op_templates import ALL_FIELDS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import DECLARATIONS_F, Op, observation
 

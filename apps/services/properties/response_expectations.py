@@ -14,6 +14,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from weaklink.apps.services.operation_outcome import may_be_truncated
 from weaklink.apps.services.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -32,7 +33,7 @@ from weaklink.apps.services.properties.values import is_empty, parse_like
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, convert_options
-from weaklink.harness.client.request_outcome import RequestOutcome, may_be_truncated
+from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     render_text,

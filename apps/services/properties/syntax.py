@@ -11,6 +11,13 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from weaklink.apps.services.op_templates import (
+    COUNT_FIELD,
+    OperationTemplate,
+    check_reference,
+    rename_login_references,
+)
+from weaklink.apps.services.properties.query_types import EXIT_STATUS, ChainedQuery
 from weaklink.apps.services.properties.sql_aggregates import returns_one_aggregate
 from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.durations import SECOND, Nanos
@@ -27,19 +34,7 @@ from weaklink.harness.base.options import (
     dump_options,
     raise_errors,
 )
-from weaklink.harness.client.op_templates import (
-    COUNT_FIELD,
-    OperationTemplate,
-    check_reference,
-    rename_login_references,
-)
-from weaklink.harness.client.requests import (
-    EXIT_STATUS,
-    ChainedQuery,
-    RequestKind,
-    ServiceRequest,
-    check_one_of,
-)
+from weaklink.harness.client.requests import RequestKind, ServiceRequest, check_one_of
 from weaklink.harness.contracts.system import is_import_path
 
 FIELD_REFERENCE = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")  # {order.id}

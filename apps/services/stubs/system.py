@@ -20,6 +20,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from weaklink.apps.services.properties.query_types import QueryResult
 from weaklink.apps.services.stubs.calls import (
     PortTls,
     StubCall,
@@ -35,13 +36,13 @@ from weaklink.apps.services.stubs.options import (
     StubService,
 )
 from weaklink.apps.services.stubs.query import StubQuery
+from weaklink.apps.services.stubs.secret_headers import is_secret_stub_header
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
-from weaklink.harness.base.secret_names import is_secret_stub_header
 from weaklink.harness.client.request_rendering import format_text, render_text
-from weaklink.harness.client.requests import QueryResult, RequestKind
+from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,

@@ -1,6 +1,6 @@
 """The `operations` workload: user-defined requests with generated values.
 
-The plan defines the request templates (see `harness/client/op_templates.py`), and its properties
+The plan defines the request templates (see `apps/services/op_templates.py`), and its properties
 define which results are correct.
 """
 
@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random
 
+from weaklink.apps.services.op_templates import OperationsOptions, parse_operations
 from weaklink.apps.services.workload.sampler import OperationSampler, SampledOperation
 from weaklink.harness import generator as gen
-from weaklink.harness.client.op_templates import OperationsOptions, parse_operations
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, invoke

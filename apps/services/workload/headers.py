@@ -7,15 +7,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.client.op_templates import (
+from weaklink.apps.services.op_templates import (
     GENERATED_PLACEHOLDER,
     LOGIN_PREFIX,
     OperationTemplate,
     rename_login_references,
 )
-from weaklink.harness.client.requests import ChainedQuery, RequestKind, ServiceRequest
-from weaklink.harness.client.service_request import RequestT, check_request_in_system
+from weaklink.apps.services.properties.query_types import ChainedQuery
+from weaklink.apps.services.workload.service_request import check_request_in_system
+from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
+from weaklink.harness.client.request_validation import RequestT
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.services import MultiServiceSystem
 
 

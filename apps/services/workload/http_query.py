@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import httpx
 from msgspec.structs import replace
 
+from weaklink.apps.services.properties.query_types import QueryFailure
 from weaklink.apps.services.workload.response_lists import find_list
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -18,7 +19,7 @@ from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.request_outcome import is_served_status
 from weaklink.harness.client.request_rendering import format_text
-from weaklink.harness.client.requests import NextPage, QueryFailure, ServiceRequest
+from weaklink.harness.client.requests import NextPage, ServiceRequest
 from weaklink.harness.client.response import DeclaredOutcome, ServiceResponse, classify_response
 from weaklink.harness.contracts.external_system import NodeAddress
 

@@ -7,19 +7,23 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
 from typing import Any, NamedTuple
 
-from weaklink.apps.services.workload.sampler import OperationSampler
-from weaklink.apps.services.workload.scripts import SCRIPT_TIMEOUT_S
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.request_trace import trace_step
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.op_templates import (
+from weaklink.apps.services.op_templates import (
     LOGIN_PREFIX,
     OperationTemplate,
     find_login_references,
 )
+from weaklink.apps.services.workload.sampler import OperationSampler
+from weaklink.apps.services.workload.scripts import SCRIPT_TIMEOUT_S
+from weaklink.apps.services.workload.service_request import (
+    RequestSender,
+    capture_values,
+    make_sender,
+)
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.request_trace import trace_step
+from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.outcome import DefiniteFailureError, describe_failure
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.client.service_request import RequestSender, capture_values, make_sender
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import NodeAddresses
 

@@ -9,6 +9,13 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.request_faults import REPEATABLE_REQUEST_HEADER
+from weaklink.apps.services.op_templates import (
+    LOGIN,
+    OperationOptions,
+    OperationTemplate,
+    parse_custom_operations,
+    parse_login,
+)
 from weaklink.apps.services.properties.response_expectations import (
     check_response,
     validate_expectation,
@@ -21,19 +28,16 @@ from weaklink.apps.services.workload.headers import (
 from weaklink.apps.services.workload.login import LoginStep, SessionKeeper
 from weaklink.apps.services.workload.sampler import OWNER
 from weaklink.apps.services.workload.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
+from weaklink.apps.services.workload.service_request import (
+    RequestSender,
+    make_sender,
+    resolve_request,
+)
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
 from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.op_templates import (
-    LOGIN,
-    OperationOptions,
-    OperationTemplate,
-    parse_custom_operations,
-    parse_login,
-)
 from weaklink.harness.client.outcome import DefiniteFailureError
 from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.service_request import RequestSender, make_sender, resolve_request
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import (
     ClientSettings,

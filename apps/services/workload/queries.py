@@ -9,19 +9,31 @@ from typing import Any
 import httpx
 from msgspec.structs import replace
 
+from weaklink.apps.services.op_templates import OperationTemplate
 from weaklink.apps.services.properties.evaluations import QueryAnswer
+from weaklink.apps.services.properties.query_types import (
+    EXIT_STATUS,
+    ChainedQuery,
+    QueryFailure,
+    QueryResult,
+)
 from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.apps.services.stubs.system import StubSystem, find_stubs
 from weaklink.apps.services.workload.headers import add_default_headers, omit_login_headers
 from weaklink.apps.services.workload.http_query import QueryError, fetch_pages
 from weaklink.apps.services.workload.login import LoginStep, SessionKeeper
 from weaklink.apps.services.workload.response_lists import outline_list
+from weaklink.apps.services.workload.service_request import (
+    RequestSender,
+    TargetResolver,
+    capture_values,
+    resolve_request,
+)
 from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.client.http import NO_CONTENT
 from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.op_templates import OperationTemplate
 from weaklink.harness.client.outcome import (
     DeclaredFailureError,
     DefiniteFailureError,
@@ -29,14 +41,8 @@ from weaklink.harness.client.outcome import (
     describe_failure,
 )
 from weaklink.harness.client.request_rendering import render_text, render_value
-from weaklink.harness.client.requests import (
-    EXIT_STATUS,
-    ChainedQuery,
-    QueryFailure,
-    QueryResult,
-    RequestKind,
-    ServiceRequest,
-)
+from weaklink.harness.client.request_validation import check_request
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import (
     NOT_FOUND_CODE,
     DeclaredOutcome,
@@ -48,13 +54,6 @@ from weaklink.harness.client.service_connection import (
     make_redis_client,
     parse_output,
     run_on_target,
-)
-from weaklink.harness.client.service_request import (
-    RequestSender,
-    TargetResolver,
-    capture_values,
-    check_request,
-    resolve_request,
 )
 from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor

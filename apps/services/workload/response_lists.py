@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import list_members
-from weaklink.harness.client.requests import ListOutline
 from weaklink.harness.client.response import ServiceResponse
 
 _MAX_MEMBERS = 50

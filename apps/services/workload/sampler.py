@@ -9,7 +9,7 @@ from itertools import count
 from random import Random
 from typing import Any, Protocol
 
-from weaklink.harness.client.op_templates import ALL_FIELDS, compose_field, is_field_reference
+from weaklink.apps.services.op_templates import ALL_FIELDS, compose_field, is_field_reference
 
 UNIQUE = "unique"
 OWNER = "login#"  # The field with the number of the login that owns an operation's records.

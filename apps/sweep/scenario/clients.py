@@ -10,6 +10,7 @@ from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.cluster.environment import ApplicationEnvironment
 from weaklink.apps.compose.container_spec import COMMAND_CONTAINER, SupportsContainers
 from weaklink.apps.plan_sections import has_command
+from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.services.workload.assembly import ApplicationWorkload
 from weaklink.apps.services.workload.command_options import INTERACTIVE_COMMAND, CommandOptions
@@ -19,7 +20,6 @@ from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.interactive import InteractiveScenario
 from weaklink.apps.sweep.scenario.operations import InvocationRecorder, WorkloadScenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient
-from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
 from weaklink.harness.contracts.driver import select_options

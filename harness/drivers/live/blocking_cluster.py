@@ -17,12 +17,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig, InvokeCommand
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, ClusterView
+from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, invoke
@@ -110,11 +108,6 @@ class BlockingCluster:
     def call_soon(self, callback: Callable[..., object], *args: Any) -> None:
         """Call a function in the cluster's event loop, without waiting for it."""
         self._loop.call_soon_threadsafe(callback, *args)
-
-    def get_address(self, node: NodeId) -> NodeAddress:
-        """Return the address at which clients reach a node of an external system."""
-        assert isinstance(self.environment.cluster, ExternalCluster)
-        return self.environment.cluster.network.routes[CLIENTS][node]
 
     def view(self) -> ClusterView:
         """Return a snapshot of the cluster's state."""

@@ -6,7 +6,7 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 from weaklink.harness.plan.schema import Plan
@@ -41,15 +41,7 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
         argv += ["--accept-gap", code]
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
-    return _format_env_prefix(plan.shell_variables) + shlex.join(argv)
-
-
-def format_sweep_command(plan: Plan, options: Sequence[str], results_dir: Path) -> str:
-    """Return the shell command that sweeps a saved plan with these command-line options."""
-    argv = [executable_name(), "sweep", str(plan.path), *options]
-    if results_dir != Path("results"):
-        argv += ["--results-dir", str(results_dir)]
-    return _format_env_prefix(plan.shell_variables) + shlex.join(argv)
+    return format_env_prefix(plan.shell_variables) + shlex.join(argv)
 
 
 def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
@@ -60,7 +52,7 @@ def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     untrusted input.
     """
     names = find_variable_names(plan.variables.values()) if plan else []
-    prefix = _format_env_prefix({name: None for name in names if name in os.environ})
+    prefix = format_env_prefix({name: None for name in names if name in os.environ})
     return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 
@@ -77,7 +69,7 @@ def format_accept_command(plan_name: str, results_dir: Path) -> str:
     return shlex.join([*argv, "--reason", "TEXT"])
 
 
-def _format_env_prefix(variables: Mapping[str, str | None]) -> str:
+def format_env_prefix(variables: Mapping[str, str | None]) -> str:
     """Return the shell assignments of `variables`, in which None stands for a secret.
 
     A secret, or a value that does not fit on a line, is written as `NAME="${NAME?}"`. If it is not

@@ -34,7 +34,6 @@ APPLICATION_MODULES = (
     "harness.client.*sql*",
     "harness.client.command_options",
     "harness.client.http*",
-    "harness.client.op_templates",
     "harness.client.postgres",
     "harness.client.redis",
     "harness.client.request*",

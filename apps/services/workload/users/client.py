@@ -13,6 +13,8 @@ from typing import Any
 import httpx
 from msgspec.structs import replace
 
+from weaklink.apps.services.op_templates import RESULT_FIELD
+from weaklink.apps.services.operation_outcome import combine_outcomes, complete_operation
 from weaklink.apps.services.properties.python_declarations import PythonOperation
 from weaklink.apps.services.workload.sampler import extract_input
 from weaklink.apps.services.workload.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
@@ -39,12 +41,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import trace_step
-from weaklink.harness.client.op_templates import RESULT_FIELD
-from weaklink.harness.client.request_outcome import (
-    RequestOutcome,
-    combine_outcomes,
-    complete_operation,
-)
+from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.contracts.external_system import ClientSettings
 from weaklink.harness.history.op import OK, Op, fail
 from weaklink.harness.history.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION

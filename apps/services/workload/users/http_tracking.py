@@ -9,6 +9,7 @@ from typing import Any
 import httpx
 from msgspec.structs import replace
 
+from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.apps.services.workload.response_lists import outline_list
 from weaklink.apps.services.workload.users.assertions import HOOKS
 from weaklink.harness.base.json_path import list_members, parse_body
@@ -19,7 +20,7 @@ from weaklink.harness.client.request_outcome import (
     classify_transport_error,
     describe_request,
 )
-from weaklink.harness.client.requests import HttpRequest, ListOutline, ResponseCondition
+from weaklink.harness.client.requests import HttpRequest, ResponseCondition
 from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, OK
 from weaklink.harness.history.operation_report import SUSPECTED_ERROR

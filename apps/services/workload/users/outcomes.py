@@ -12,6 +12,8 @@ from types import ModuleType
 import httpx
 from msgspec.structs import replace
 
+from weaklink.apps.services.operation_outcome import combine_outcomes, may_be_truncated
+from weaklink.apps.services.workload.retries import find_indeterminate_attempt
 from weaklink.apps.services.workload.users.api import ApiMisuseError, Indeterminate, Rejected, User
 from weaklink.apps.services.workload.users.assertions import is_instrumented
 from weaklink.apps.services.workload.users.http_tracking import RequestLog
@@ -21,12 +23,7 @@ from weaklink.harness.base.errors import (
     stable_exception_name,
     truncate_middle,
 )
-from weaklink.harness.client.request_outcome import (
-    RequestOutcome,
-    combine_outcomes,
-    may_be_truncated,
-)
-from weaklink.harness.client.retries import find_indeterminate_attempt
+from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.history.op import FAIL, INFO, OK
 from weaklink.harness.history.operation_report import (
     ASSERTION_FAILED,

@@ -22,6 +22,7 @@ from weaklink.apps.services.properties.functions import (
     ValueComparison,
 )
 from weaklink.apps.services.properties.operations import get_fields
+from weaklink.apps.services.properties.query_types import ListOutline, QueryFailure
 from weaklink.apps.services.properties.syntax import Occurrence, PythonProperty
 from weaklink.apps.services.properties.values import format_query_value, unwrap_single
 from weaklink.apps.services.stubs.calls import StubCall, StubCalls
@@ -53,7 +54,7 @@ from weaklink.harness.base.errors import suggest_spelling, truncate_middle
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.requests import ListOutline, QueryFailure, ServiceRequest
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.operation_report import SUSPECTED_ERROR

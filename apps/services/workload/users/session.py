@@ -24,6 +24,7 @@ import httpx
 from msgspec import Struct
 
 from weaklink.apps.intercept.request_faults import REPEATABLE_REQUEST_HEADER
+from weaklink.apps.services.workload.retries import RETRY_INTERVAL_S, should_retry
 from weaklink.apps.services.workload.users.api import ApiMisuseError, User
 from weaklink.apps.services.workload.users.assertions import (
     HOOKS,
@@ -43,7 +44,6 @@ from weaklink.harness.base.request_trace import trace_http_request, trace_http_r
 from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.client.http_session import AnyOriginPolicy
 from weaklink.harness.client.request_outcome import SAFE_METHODS, is_served_status
-from weaklink.harness.client.retries import RETRY_INTERVAL_S, should_retry
 from weaklink.harness.history.node_state import NodeId
 
 # HTTP requests time out at the deadline. The thread has this much longer to return.

@@ -30,6 +30,7 @@ from apps.tests.support.oracles.order_store import (
 from tests.support.fakes.virtual_time import VirtualTimeSelector
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.properties import PropertyChecker
+from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties import (
     absence,
     counting,
@@ -40,13 +41,13 @@ from weaklink.apps.services.properties import (
     timing,
     values,
 )
+from weaklink.apps.services.properties.query_types import QueryResult
 from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
 from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.json_path import parse_body, select_path
-from weaklink.harness.client.op_templates import parse_custom_operations
-from weaklink.harness.client.requests import QueryResult, ServiceRequest
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import NEMESIS, Op
 

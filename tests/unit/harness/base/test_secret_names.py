@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.base.secret_names import (
-    is_secret_field,
-    is_secret_stub_header,
-    is_secret_variable,
-)
+from weaklink.harness.base.secret_names import is_secret_field, is_secret_variable
 
 SECRETS = """
     SESSION_ID BEARER passphrase signing_key PGPASSWORD passwd accessToken X-API-Key private_key
@@ -19,7 +15,7 @@ SECRETS = """
 
 @pytest.mark.parametrize("name", SECRETS.split())
 def test_name_is_secret_everywhere(name: str) -> None:
-    assert is_secret_variable(name) and is_secret_field(name) and is_secret_stub_header(name)
+    assert is_secret_variable(name) and is_secret_field(name)
 
 
 @pytest.mark.parametrize("name", ["KEYS", "author", "PATH", "PWD", "bypass", "SESSION_TIMEOUT"])

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from tests.support.builders import histories
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.properties import PropertyChecker
+from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
 from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
-from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok

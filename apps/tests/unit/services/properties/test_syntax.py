@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import option_errors
+from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
-from weaklink.harness.client.op_templates import parse_custom_operations
 
 OP_TEMPLATES = parse_custom_operations(
     {"operations": {"order": {"post": "/", "json": {"id": "{unique}", "item": "{1..5}"}}}}

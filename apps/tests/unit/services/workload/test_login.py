@@ -12,19 +12,20 @@ from typing import Any, NamedTuple
 import httpx
 import pytest
 
+from weaklink.apps.services.op_templates import parse_custom_operations, parse_login
+from weaklink.apps.services.properties.query_types import QueryResult
 from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
 from weaklink.apps.services.workload.login import SessionKeeper, log_in
 from weaklink.apps.services.workload.operations import ServiceClient
 from weaklink.apps.services.workload.queries import send_query
 from weaklink.apps.services.workload.sampler import OperationSampler
+from weaklink.apps.services.workload.service_request import RequestSender
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
 from weaklink.harness.client.outcome import DefiniteFailureError
-from weaklink.harness.client.requests import QueryResult, ServiceRequest
-from weaklink.harness.client.service_request import RequestSender
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke

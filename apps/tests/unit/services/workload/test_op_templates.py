@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import option_errors
+from weaklink.apps.services.op_templates import OperationTemplate, parse_custom_operations
 from weaklink.apps.services.workload.sampler import OperationSampler
-from weaklink.harness.client.op_templates import OperationTemplate, parse_custom_operations
 
 ORDER = {"post": "/orders", "json": {"id": "{unique}", "item": "{1..5}"}, "capture": {"token": "t"}}
 

@@ -14,13 +14,14 @@ from msgspec.structs import replace
 from tests.support.fakes.virtual_time import VirtualTimeSelector
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.properties import PropertyChecker
+from weaklink.apps.services.properties.query_types import QueryFailure, QueryResult
 from weaklink.apps.services.properties.syntax import parse_properties
 from weaklink.apps.services.properties.watch_periods import apply_default_periods
 from weaklink.apps.services.workload.http_query import QueryError
 from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.client.requests import QueryFailure, QueryResult, ServiceRequest
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.history.history import History

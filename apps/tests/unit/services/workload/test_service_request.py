@@ -15,16 +15,18 @@ import pytest
 import yaml
 
 from tests.support.builders.programs import option_errors
+from weaklink.apps.services.op_templates import parse_custom_operations
+from weaklink.apps.services.properties.query_types import QueryResult
 from weaklink.apps.services.workload.login import SessionKeeper
 from weaklink.apps.services.workload.operations import ServiceClient
 from weaklink.apps.services.workload.queries import send_query
 from weaklink.apps.services.workload.sampler import OperationSampler
+from weaklink.apps.services.workload.service_request import RequestSender
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import convert_options, raise_errors
-from weaklink.harness.client.op_templates import parse_custom_operations
-from weaklink.harness.client.requests import QueryResult, ServiceRequest
-from weaklink.harness.client.service_request import RequestSender, check_request
+from weaklink.harness.client.request_validation import check_request
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.client.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.harness.client.sql_session import SqlColumn, SqlStatementError

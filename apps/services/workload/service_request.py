@@ -1,22 +1,17 @@
-"""Send requests to services, for a custom operation, a login, a property or a one-shot job."""
+"""Send requests to services, for a custom operation, a login or a property."""
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
-from urllib.parse import parse_qs, urlsplit
+from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.captured_secrets import register_captured_secret
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.json_path import find_path_error
-from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
-from weaklink.harness.client.http import check_http_requests
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.op_templates import (
+from weaklink.apps.services.op_templates import (
     LOGIN,
     LOGIN_PREFIX,
     OperationOptions,
@@ -24,32 +19,38 @@ from weaklink.harness.client.op_templates import (
     check_reference,
     find_login_references,
 )
+from weaklink.apps.services.operation_outcome import (
+    combine_outcomes,
+    complete_operation,
+    may_be_truncated,
+)
+from weaklink.apps.services.workload.captures import CaptureProblem, capture_fields
+from weaklink.apps.services.workload.retries import (
+    RETRY_INTERVAL_S,
+    find_indeterminate_attempt,
+    should_retry,
+)
+from weaklink.harness.base.captured_secrets import register_captured_secret
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.outcome import (
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
 )
-from weaklink.harness.client.request_outcome import (
-    RequestOutcome,
-    combine_outcomes,
-    complete_operation,
-    may_be_truncated,
+from weaklink.harness.client.request_outcome import RequestOutcome
+from weaklink.harness.client.request_validation import (
+    RequestT,
+    check_and_route_request,
+    check_request,
 )
-from weaklink.harness.client.request_rendering import check_placeholders
-from weaklink.harness.client.requests import NextPage, RequestKind, ServiceRequest
-from weaklink.harness.client.response import (
-    NOT_FOUND_CODE,
-    CaptureProblem,
-    ServiceResponse,
-    capture_fields,
-    check_paths,
-)
-from weaklink.harness.client.retries import find_indeterminate_attempt
+from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.client.service_connection import ClassifiedResponse, ServiceConnection
 from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
-from weaklink.harness.client.sql import check_statements
 from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.contracts.system import check_node
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
 from weaklink.harness.history.operation_report import (
     CAPTURE_FAILED,
@@ -57,7 +58,6 @@ from weaklink.harness.history.operation_report import (
     get_operation_report,
 )
 
-RequestT = TypeVar("RequestT", bound=ServiceRequest)
 TargetResolver = Callable[[ServiceRequest], RequestTarget]
 # Revises the outcome of a request, given its response and its placeholders.
 ResponseCheck = Callable[
@@ -65,31 +65,20 @@ ResponseCheck = Callable[
 ]
 
 
-def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iterator[OptionError]:
-    """Yield an error for each invalid placeholder or response path in a plan's request.
-
-    `known_names` are the placeholders that the request may use. Each error's location is given
-    relative to the request.
-    """
-    if request.kind is RequestKind.HTTP:
-        yield from check_http_requests((), request, known_names)
-    else:
-        yield from check_paths((), request, known_names)
-        yield from check_placeholders(("expect",), request.expect, known_names)
-
-    if isinstance(request.next_page, NextPage):
-        if error := find_path_error(request.next_page.path):
-            yield OptionError(("next_page", "path"), error)
-        if name := request.next_page.page_parameter:
-            url = getattr(request, request.method) if request.kind is RequestKind.HTTP else ""
-            first_page = parse_qs(urlsplit(url).query).get(name, [""])[0]
-            if not first_page.isdecimal():
-                message = f"the URL must select the first page; add `{name}=0` or `{name}=1` to it"
-                yield OptionError(("next_page", "page_parameter"), message)
-
-    yield from check_statements(("sql",), request.sql, known_names)
-    yield from check_placeholders(("redis",), request.redis, known_names)
-    yield from check_placeholders(("run",), request.run, known_names)
+def _collect_placeholders(
+    system: MultiServiceSystem,
+    request: ServiceRequest,
+    placeholders: Collection[str],
+    login: OperationTemplate | None,
+) -> tuple[list[str], list[OptionError]]:
+    """Return the names that a request may use, and the errors in its references to the login."""
+    known_names = [*placeholders, *system.placeholder_names]
+    errors: list[OptionError] = []
+    if login:
+        for path, name in find_login_references(request):
+            errors += check_reference(path, f"{LOGIN}.{name}", {LOGIN: login})
+            known_names.append(LOGIN_PREFIX + name)
+    return known_names, errors
 
 
 def check_request_in_system(
@@ -99,12 +88,7 @@ def check_request_in_system(
     login: OperationTemplate | None,
 ) -> list[OptionError]:
     """Apply `check_request` with `placeholders`, and those of the services and of the login."""
-    known_names = [*placeholders, *system.placeholder_names]
-    errors: list[OptionError] = []
-    if login:
-        for path, name in find_login_references(request):
-            errors += check_reference(path, f"{LOGIN}.{name}", {LOGIN: login})
-            known_names.append(LOGIN_PREFIX + name)
+    known_names, errors = _collect_placeholders(system, request, placeholders, login)
     errors += check_request(request, known_names)
     return errors
 
@@ -126,15 +110,36 @@ def resolve_request(
     Raises:
         OptionErrors: With paths relative to the request.
     """
-    errors = check_request_in_system(system, request, placeholders, login)
+    known_names, errors = _collect_placeholders(system, request, placeholders, login)
     with collect_errors(errors):
-        request = replace(request, service=system.route_request(request))
-        if request.node:
-            all_nodes = [node for nodes in system.services.values() for node in nodes]
-            nodes = system.services.get(request.service, all_nodes)
-            errors += check_node(("node",), request.node, nodes)
+        request = check_and_route_request(system, request, known_names)
     raise_errors(errors)
     return request
+
+
+class _RetryingConnection(ServiceConnection):
+    """A connection that can also send the requests that declare `retry_for`."""
+
+    async def send_with_retries(
+        self,
+        placeholders: Mapping[str, Any],
+        session: HttpSession,
+        period: Nanos,
+        attempt_s: float | None,
+    ) -> tuple[ClassifiedResponse, list[RequestOutcome]]:
+        """Retry an HTTP request for `period`, and return the last attempt and the earlier ones.
+
+        `attempt_s` is the time limit of each attempt.
+        """
+        self._http = self._http or NodeHttpConnection(self.target.node, attempt_s)
+        deadline = time.monotonic() + period / SECOND
+        retried = list[RequestOutcome]()
+        while True:
+            outcome, response = await self.send(placeholders, session)
+            if not should_retry(outcome, deadline - time.monotonic()):
+                return (outcome, response), retried
+            retried.append(outcome)
+            await asyncio.sleep(RETRY_INTERVAL_S)
 
 
 class RequestSender:
@@ -156,7 +161,7 @@ class RequestSender:
         self._resolve_target = resolve_target
         self._placeholders = placeholders
         # The connections, by operation name and position of the request.
-        self._connections: dict[tuple[str, int], ServiceConnection] = {}
+        self._connections: dict[tuple[str, int], _RetryingConnection] = {}
 
     async def perform(
         self,
@@ -224,7 +229,7 @@ class RequestSender:
         return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
 
     async def _send(
-        self, connection: ServiceConnection, placeholders: Mapping[str, Any], session: HttpSession
+        self, connection: _RetryingConnection, placeholders: Mapping[str, Any], session: HttpSession
     ) -> tuple[ClassifiedResponse, list[RequestOutcome]]:
         request = connection.request
         if isinstance(request, OperationOptions) and request.retry_for:
@@ -233,10 +238,12 @@ class RequestSender:
             )
         return await connection.send(placeholders, session), []
 
-    def _get_connection(self, name: str, index: int, request: ServiceRequest) -> ServiceConnection:
+    def _get_connection(
+        self, name: str, index: int, request: ServiceRequest
+    ) -> _RetryingConnection:
         if (name, index) not in self._connections:
             target = self._resolve_target(request)
-            self._connections[name, index] = ServiceConnection(request, target)
+            self._connections[name, index] = _RetryingConnection(request, target)
         return self._connections[name, index]
 
     async def close(self) -> None:

@@ -1,0 +1,80 @@
+"""Derive the completion of a custom operation from the outcomes of its requests."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import UNSET, to_builtins
+from msgspec.structs import replace
+
+from weaklink.harness.client.request_outcome import RequestOutcome
+from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.history.op import FAIL, INFO, OK, Op
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR, OperationReport
+
+
+def may_be_truncated(response: ServiceResponse) -> bool:
+    """Return whether a successful response may have been cut off without the client noticing.
+
+    That is possible if only the end of the connection marks the end of a body that is not JSON.
+    """
+    is_framed = "content-length" in response.headers or "transfer-encoding" in response.headers
+    is_json = not response.is_text and response.body is not None
+    return 200 <= response.status < 204 and not (is_framed or is_json)
+
+
+def combine_outcomes(requests: Sequence[RequestOutcome]) -> RequestOutcome:
+    """Return the outcome of an operation: its type, and the most serious error of its requests.
+
+    The operation had no effect if the plan declares that, or if each request was either rejected
+    or a successful read.
+    """
+    cause = max(
+        (request for request in requests if request.code),
+        key=lambda request: (
+            request.type != OK,
+            not request.is_declared,
+            request.code == SUSPECTED_ERROR,
+            not request.is_served,
+            not request.is_read,
+        ),
+        default=RequestOutcome(),
+    )
+    if cause.type == OK or cause.is_declared:
+        return cause
+    had_no_effect = all(
+        request.type == FAIL or (request.type == OK and request.is_read) for request in requests
+    )
+    return replace(cause, type=FAIL if had_no_effect else INFO)
+
+
+def complete_operation(
+    op: Op, outcome: RequestOutcome, *, checks: int = 0, reuses_login: bool = False
+) -> Op:
+    """Return the completion of a custom operation.
+
+    Args:
+        op: The invocation, with the fields and the node of the completion.
+        outcome: The outcome of the whole operation.
+        checks: As in `OperationReport`.
+        reuses_login: Whether the client logged in before this operation began. A session that is
+            refused right after its login has not expired.
+    """
+    has_expired = reuses_login and outcome.needs_login and not outcome.is_served
+    report = OperationReport(
+        checks,
+        outcome.is_read,
+        outcome.status,
+        outcome.condition,
+        has_expired,
+        outcome.remedy,
+        outcome.is_error_handled,
+    )
+    return replace(
+        op,
+        type=outcome.type,
+        error=[outcome.code, outcome.detail] if outcome.detail else outcome.code or UNSET,
+        served=(outcome.is_served or has_expired) if outcome.code else UNSET,
+        declared=outcome.is_declared or UNSET,
+        report=to_builtins(report) or UNSET,
+    )
