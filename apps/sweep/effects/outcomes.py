@@ -94,6 +94,8 @@ def classify_retry(
         return first and replace(first, context=context)
     if not find_unfinished(profile.reference, faulted.effects):
         return _classify_second_request(profile, faulted, retry) or first
+    if _is_refused_replay(profile, faulted, retry):
+        return first and replace(first, context=f"{context}, as any repetition does")
     has_succeeded = is_like(retry.reply, profile.reply)
     has_effects = has_expected_effects(profile.reference, retry.effects)
     if not (has_succeeded or has_effects or is_rejection(retry.reply)):
@@ -103,6 +105,25 @@ def classify_retry(
     if outcome in (None, EffectOutcome.EXTRA) and first and not faulted.is_repeatable:
         return replace(first, context=f"{first.context}, and only a retry completes it")
     return _make_difference(profile, outcome, remaining, context) if outcome else None
+
+
+def _is_refused_replay(
+    profile: RequestProfile, faulted: RequestObservation, retry: RequestObservation
+) -> bool:
+    """Return whether a retry was refused as any repetition is, such as for a single-use token.
+
+    A user would load the form again. That does not help a client that repeats the same bytes, or
+    if the half-done work of the first attempt is what makes the application reject the retry.
+    """
+    refusal = profile.second_reply
+    if faulted.is_repeatable or not refusal.is_served or is_like(refusal, profile.reply):
+        return False
+    if retry.reply.status != refusal.status or retry.reply.has_error:
+        return False
+    reference = profile.reference
+    if is_rejection(refusal) and has_expected_effects(reference, faulted.effects):
+        return False
+    return find_probe_deviations(reference, retry) == find_probe_deviations(reference, faulted)
 
 
 def _select_retry_outcome(

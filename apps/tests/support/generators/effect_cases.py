@@ -185,7 +185,11 @@ class GeneratedEffectCase:
         )
         retry = self._observe(self._deliver_delayed("late in retry") + writes, reply)
         self.outcome = model.predict_retry(
-            self.outcome, self._summarize(), reply, is_repeatable=self._is_repeatable
+            self.outcome,
+            self._summarize(),
+            reply,
+            is_repeatable=self._is_repeatable,
+            is_usual_refusal=reply is Reply.REJECTED and retry.reply.status == self._second_status,
         )
         self.ingredients.add(f"retry {self.outcome or 'pass'}")
         return retry

@@ -116,10 +116,17 @@ def is_complete(truth: Truth) -> bool:
 
 
 def predict_retry(
-    first: EffectOutcome | None, both: Truth, reply: Reply, *, is_repeatable: bool
+    first: EffectOutcome | None,
+    both: Truth,
+    reply: Reply,
+    *,
+    is_repeatable: bool,
+    is_usual_refusal: bool,
 ) -> EffectOutcome | None:
     """Return the outcome of an incomplete attempt, whose own outcome is `first`, and its retry."""
     if reply is Reply.DENIED:
+        return first
+    if is_usual_refusal and Truth.STARTED not in both and not is_repeatable:
         return first
     return _select(
         (Truth.STARTED not in both and reply is Reply.ERROR, EffectOutcome.NOT_RECOVERED),
