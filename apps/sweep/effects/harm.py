@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from weaklink.apps.sweep.effects.records import (
+    MAIL_TABLE,
     ChangeKind,
     Deviation,
     DeviationKind,
@@ -61,7 +62,9 @@ def describe_difference(found: Difference) -> str:
 def _describe_action(key: TableKey) -> str:
     if key.kind is not ChangeKind.CALL:
         return f"{_VERBS[key.kind]} {key.table}"
-    return "sent mail" if key.table == "MAIL" else f"sent {key.table} to {key.store}"
+    if key.table.startswith(MAIL_TABLE):
+        return "sent mail" + key.table.removeprefix(MAIL_TABLE)
+    return f"sent {key.table} to {key.store}"
 
 
 def _describe_deviation(deviation: Deviation) -> str:

@@ -15,6 +15,7 @@ from msgspec import Struct
 ColumnValue: TypeAlias = bool | int | float | str | None
 MAX_RECORDED_ROWS = 200  # For each table and kind of change.
 CURRENT_TIME = "<now>"  # Stands for a timestamp that lies within the run.
+MAIL_TABLE = "MAIL"  # The calls to an SMTP stub.
 _MAX_WORD_LENGTH = 40
 _WORD = re.compile(r"\w+(?:[-.:@]\w+)*")
 

@@ -24,6 +24,7 @@ from decimal import Decimal
 from typing import TypeAlias
 
 from weaklink.apps.sweep.effects.records import (
+    MAIL_TABLE,
     ChangeKind,
     ColumnValue,
     Deviation,
@@ -43,6 +44,7 @@ from weaklink.harness.history.formatting import join_truncated
 FeatureCounts: TypeAlias = Mapping[EffectFeature, int]
 _DELTA_DIGITS = 6  # Floating-point columns add rounding errors below this.
 _MAX_SHOWN_VALUES = 3
+_RECIPIENTS = "to"
 _WORD_WITH_DIGIT = re.compile(r"[\w.-]*\d[\w.-]*")
 _TIME_OF_DAY = re.compile(r"\d:\d\d")
 _TYPE_NAMES = {str: "text", int: "number", float: "number"}
@@ -137,7 +139,7 @@ def learn_reference(
             is_masked = _contains_key(feature.value, keys)
         else:
             is_masked = feature.measure is Measure.VALUE and _get_column(feature) in copies
-        if not is_masked:
+        if not is_masked or _names_recipients(feature):
             expected[feature] = count
     reference = _restrict(EffectReference(), expected, _list_uncounted_features(samples[:1]))
     for sample in samples[1:]:
@@ -192,9 +194,49 @@ def _list_new_keys(effects: Effects) -> set[str]:
     return {row.key for change in inserts for row in change.rows if row.key}
 
 
+def _names_recipients(feature: EffectFeature) -> bool:
+    is_mail = feature.key.kind is ChangeKind.CALL and feature.key.table == MAIL_TABLE
+    return is_mail and feature.measure is Measure.VALUE and feature.column == _RECIPIENTS
+
+
+def _find_usual_recipients(reference: EffectReference, key: TableKey) -> set[str]:
+    """Return the recipients of each mail that a request sends, in JSON, or none if they vary."""
+    counts = {
+        feature.value: count
+        for feature, count in reference.expected
+        if feature.key == key and _names_recipients(feature)
+    }
+    return set(counts) if sum(counts.values()) == count_rows(reference).get(key) else set()
+
+
+def _separate_other_mails(reference: EffectReference, effects: Effects) -> Effects:
+    """Move the mails that go to other recipients than usual to tables of their own.
+
+    A traceback for the administrator neither repeats nor replaces the mail for the customer.
+    """
+    separated = []
+    for change in effects:
+        has_all_mails = change.key.table == MAIL_TABLE and len(change.rows) == change.count
+        usual = _find_usual_recipients(reference, change.key) if has_all_mails else set()
+        if not usual:
+            separated.append(change)
+            continue
+        tables = defaultdict[str, list[RowChange]](list)
+        for row in change.rows:
+            recipients = row.values.get(_RECIPIENTS)
+            table = MAIL_TABLE
+            if json.dumps(recipients) not in usual:
+                table += " to " + ", ".join(split_words(str(recipients)))
+            tables[table].append(row)
+        for table, rows in tables.items():
+            key = TableKey(change.key.store, table, ChangeKind.CALL)
+            separated.append(TableChange(key, len(rows), tuple(rows)))
+    return tuple(separated)
+
+
 def has_expected_effects(reference: EffectReference, effects: Effects) -> bool:
     """Return whether a request did any part of what it normally does."""
-    counts = count_features(effects)
+    counts = count_features(_separate_other_mails(reference, effects))
     return any(counts[feature] for feature, _ in reference.expected)
 
 
@@ -209,6 +251,7 @@ def is_comparable(reference: EffectReference, effects: Effects) -> bool:
 
 def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Deviation, ...]:
     """Return a deviation for each wrong row count, and each wrong column of the other tables."""
+    effects = _separate_other_mails(reference, effects)
     masked = set(reference.masked)
     changes = {change.key: change for change in effects}
     expected = _group_by_column(dict(reference.expected))
