@@ -140,6 +140,9 @@ class CommandWithProgram(CommandWithExamples):
 @click.option(
     "--strict-coverage", is_flag=True, help="Make a gap of all that is listed as not tested."
 )
+@click.option(
+    "--fail-on-differences", is_flag=True, help="Also fail for differences that show no harm."
+)
 @click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
 @click.option(
     "--isolated", is_flag=True, help="Use no checkpoints: start a new system for each case."
@@ -166,6 +169,7 @@ def sweep(
     interactive: bool,
     thorough: bool,
     strict_coverage: bool,
+    fail_on_differences: bool,
     depth: int,
     max_time: str,
     resume: bool,
@@ -232,6 +236,7 @@ def sweep(
         ignore,
         is_thorough=thorough,
         has_strict_coverage=strict_coverage,
+        fails_on_differences=fail_on_differences,
         is_interactive=interactive,
     )
     exit_code = run_sweep(plan, options, sweep_options)

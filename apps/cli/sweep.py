@@ -81,7 +81,7 @@ def _run_and_print(
         echo(TRIAL_NOTICE)
     search = sweep_search(name, options, sweep)
     result: SweepResult = run_search(search, print_event)
-    if not sweep.list_only and any(finding.accepted_reason is None for finding in result.findings):
+    if not sweep.list_only and any(finding.fails_sweep for finding in result.findings):
         command = format_accept_command(name, result.results_dir)
         echo(f"Accept: {command} [--request TEXT] [--outcome NAME]")
     return EXIT_OK if sweep.list_only and result.cases else result.exit_code

@@ -27,6 +27,7 @@ def sweep(
     skip_effects: Sequence[str] = (),
     isolated: bool = False,
     strict_coverage: bool = False,
+    fail_on_differences: bool = False,
     list_only: bool = False,
     fail_fast: bool = False,
     max_time: str = "1h",
@@ -54,6 +55,7 @@ def sweep(
         skip_effects: Do not try these effects or errors.
         isolated: Use no checkpoints: start a new system and run the scenario for each case.
         strict_coverage: Make a gap of all that the coverage table lists as not tested.
+        fail_on_differences: Also fail for the differences that are otherwise listed for review.
         list_only: Return the cases without running them. Such a result does not pass.
         fail_fast: Stop at the first new finding. The cases in progress count as not run.
         max_time: When to stop. A sweep that is cut short has a gap.
@@ -85,6 +87,7 @@ def sweep(
         is_isolated=isolated,
         is_thorough=thorough,
         has_strict_coverage=strict_coverage,
+        fails_on_differences=fail_on_differences,
     )
     search = sweep_search(to_plan_name(plan), options, sweep_options)
     return run_search(search, on_event or ignore_event)

@@ -38,12 +38,14 @@ def describe_run(
         for name, check in run.results.items()
     )
 
+    # A difference that is only listed for review must not hide what was left unchecked.
+    has_harm = any(difference.is_harmful for difference in differences)
     summary = run.summary
     if run.error:
         status = SweepStatus.ERROR
     elif failures:
         status = SweepStatus.FAILED
-    elif differences:
+    elif has_harm or (differences and not is_undecided):
         status = SweepStatus.DIFFERENT
         summary = describe_difference(differences[0])
     elif is_undecided:
@@ -59,7 +61,7 @@ def describe_run(
         run.reproduce,
         f"{run.directory.parent.name}/{run.directory.name}" if run.directory else "",
         remedy=run.remedy,
-        gaps=() if differences else run.gaps,
+        gaps=() if has_harm else run.gaps,
         failed_case=case if failures or differences else None,
         differences=tuple(differences),
         failures=tuple(failures),

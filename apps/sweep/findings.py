@@ -1,4 +1,4 @@
-"""Group the cases of a sweep into findings, and rank those. Neither changes a verdict."""
+"""Group the cases of a sweep into findings, and rank those."""
 
 from __future__ import annotations
 
@@ -58,6 +58,8 @@ def group_findings(
     normal: Mapping[RequestId, RequestObservation],
     accepted: AcceptedFindings,
     routine: Collection[StoreTable] = (),
+    *,
+    fails_on_differences: bool = False,
 ) -> list[SweepFinding]:
     """Return the failures, and then the differences, the most harmful first.
 
@@ -66,6 +68,7 @@ def group_findings(
         normal: An execution of each request without a fault.
         accepted: The cases that it covers form separate findings, so a new one has a new example.
         routine: The tables that rank last.
+        fails_on_differences: Whether differences without harm fail the sweep too.
     """
 
     def rank_example(case: SweepCase) -> tuple[bool, bool]:
@@ -83,7 +86,9 @@ def group_findings(
             member = _CaseDifference(
                 case, _sort_tables(found, routine, widths), _list_harmed(found, routine)
             )
-            similar[_get_symptom(found, routine), accepted.covers(found)].append(member)
+            similar[_get_symptom(found, routine), accepted.covers(found), found.is_harmful].append(
+                member
+            )
 
     findings = []
     for (label, check, signature), cases in failures.items():
@@ -97,7 +102,14 @@ def group_findings(
         shown = tuple(dict.fromkeys(member.difference for member in group))
         cases = [member.case for member in group]
         finding = _make_finding(shown[0].request, cases, results, normal)
-        findings.append(replace(finding, differences=shown, summary=describe_difference(shown[0])))
+        findings.append(
+            replace(
+                finding,
+                differences=shown,
+                summary=describe_difference(shown[0]),
+                is_for_review=not (fails_on_differences or shown[0].is_harmful),
+            )
+        )
     return [accepted.mark(finding) for finding in findings]
 
 
@@ -150,7 +162,7 @@ def _rank_harm(member: _CaseDifference, routine: Collection[StoreTable]) -> tupl
         # The client knows of the failure, and can retry. A row in a log is then all that remains.
         is_routine = is_routine or _are_routine(found.applied, routine)
     has_call = any(key.kind is ChangeKind.CALL for key in keys)
-    return is_routine, found.rank, not has_call, -len(member.harmed)
+    return not found.is_harmful, is_routine, found.rank, not has_call, -len(member.harmed)
 
 
 def _are_routine(keys: Collection[TableKey], routine: Collection[StoreTable]) -> bool:

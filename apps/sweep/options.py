@@ -25,6 +25,7 @@ class SweepOptions(Struct, frozen=True):
         is_thorough: Whether to try every fault at every step. A `depth` of 2 implies it.
         is_interactive: As in `SessionSpec`.
         has_strict_coverage: Whether all that the coverage table lists as not tested is a gap.
+        fails_on_differences: Whether differences without harm fail the sweep too.
     """
 
     depth: int = 1
@@ -39,6 +40,7 @@ class SweepOptions(Struct, frozen=True):
     is_thorough: bool = False
     is_interactive: bool = False
     has_strict_coverage: bool = False
+    fails_on_differences: bool = False
 
     @property
     def has_all_cases(self) -> bool:

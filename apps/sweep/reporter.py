@@ -91,7 +91,7 @@ class SweepReporter:
         new = [
             finding
             for finding in self.group_findings()
-            if finding.accepted_reason is None
+            if finding.fails_sweep
             and str(case) in finding.cases
             and self._announced.isdisjoint(finding.cases)
         ]
@@ -108,6 +108,7 @@ class SweepReporter:
             {name: samples[0] for name, samples in self._baseline.model.samples.items()},
             self._accepted.match_labels(recording.facts.labels),
             find_routine_tables(recording.requests),
+            fails_on_differences=self._options.fails_on_differences,
         )
 
     def _list_ignored_services(self) -> list[str]:

@@ -163,7 +163,7 @@ class SweepResult(Struct, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """The exit code of `weaklink sweep`: 1 for a finding, or 2 for a gap, unless accepted."""
+        """The exit code of `weaklink sweep`: 1 for harm, or 2 for a gap, unless accepted."""
         if self.recording is None:
             return EXIT_UNKNOWN
         if self.recording.exit_code != EXIT_OK:
@@ -178,7 +178,7 @@ class SweepResult(Struct, frozen=True):
         }
         codes = [code for code, status in STATUS_BY_EXIT_CODE.items() if status in statuses]
         codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
-        codes += [EXIT_FAILED for finding in self.findings if finding.accepted_reason is None]
+        codes += [EXIT_FAILED for finding in self.findings if finding.fails_sweep]
         if self.error:
             codes.append(self.error.exit_code or EXIT_ERROR)
         if not self.has_listed_cases:

@@ -392,6 +392,7 @@ class SweepFinding(Struct, frozen=True):
         code: The finding code of a failure, or "".
         excess: For a new difference that is accepted in part, the other deviations.
         is_race: Whether the example failed although a request was only late.
+        is_for_review: Whether it is only listed, because it shows no harm.
     """
 
     request: str
@@ -408,6 +409,12 @@ class SweepFinding(Struct, frozen=True):
     code: str = ""
     excess: tuple[str, ...] = ()
     is_race: bool = False
+    is_for_review: bool = False
+
+    @property
+    def fails_sweep(self) -> bool:
+        """Whether it is neither accepted nor only listed for review."""
+        return self.accepted_reason is None and not self.is_for_review
 
     @property
     def outcome(self) -> str:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.outcomes import classify_case
@@ -92,11 +94,11 @@ class EffectChecker:
                 remedy="If the code has changed, sweep this request again with `--request`.",
             )
             return CheckResult.unknown(finding)
-        if differences := classify_case(profile, case):
-            return self._report(differences)
         attempts = [attempt for attempt in (case.faulted, case.retry) if attempt]
         unread = [gap for attempt in attempts for gap in find_store_gaps(case.stores, attempt)]
         gaps = tuple(dict.fromkeys(unread))
+        if differences := classify_case(profile, case):
+            return replace(self._report(differences), gaps=gaps)
         return CheckResult(
             Verdict.VALID, data={"evidence": "1 faulted request compared"}, gaps=gaps
         )

@@ -232,7 +232,8 @@ def classify_case(profile: RequestProfile, case: CaseRecord) -> tuple[Difference
         unfinished = find_unfinished(profile.reference, faulted.effects)
         differences.append(replace(own, applied=applied, unfinished=unfinished))
     may_catch_up = bool(own or find_unfinished(profile.retried, (case.retry or faulted).effects))
-    if later := next(_classify_probes(profile, case, may_catch_up=may_catch_up), None):
+    in_probes = _classify_probes(profile, case, may_catch_up=may_catch_up)
+    if later := max(in_probes, key=lambda difference: difference.is_harmful, default=None):
         differences.append(replace(later, is_in_probe=True))
     return tuple(sorted(differences, key=lambda difference: difference.rank))
 

@@ -137,6 +137,7 @@ class Deviation(Struct, frozen=True, order=True):
         expected: The normal count or values as text, like `actual`.
         size: By how many rows the count differs. For a column, it is at least 1.
         values: The new values of a column, or those that identify the missing or surplus rows.
+        hides_work: Whether a changed value is what a missing or repeated write would leave.
     """
 
     key: TableKey
@@ -146,6 +147,7 @@ class Deviation(Struct, frozen=True, order=True):
     actual: str
     size: int = 1
     values: tuple[str, ...] = ()
+    hides_work: bool = False
 
     def __str__(self) -> str:
         store = self.key.store
@@ -217,3 +219,13 @@ class Difference(Struct, frozen=True):
     def is_half_done(self) -> bool:
         """Whether the main harm is that the first attempt had only some of its effects."""
         return bool(self.applied and self.unfinished) and self.outcome is not EffectOutcome.DOUBLED
+
+    @property
+    def is_harmful(self) -> bool:
+        """Whether work is lost, half done or doubled, or the system is stuck."""
+        if self.outcome is EffectOutcome.CHANGED:
+            was_half_done = self.is_half_done and any(
+                deviation.kind is DeviationKind.MISSING for deviation in self.unfinished
+            )
+            return was_half_done or any(deviation.hides_work for deviation in self.deviations)
+        return self.outcome not in (EffectOutcome.APPLIED_ALTHOUGH_REJECTED, EffectOutcome.EXTRA)

@@ -15,6 +15,7 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line, trunca
 
 UNDER_LOAD = "Under the whole workload"
 RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
+REVIEW_REASON = "listed for review, because it shows no harm"
 LINE_WIDTH = 120
 MAX_DETAIL_LINES = 24  # For each request, so that it fits on one screen.
 MAX_HEADLINES = 4
@@ -95,6 +96,7 @@ class RequestSection(NamedTuple):
     label: str
     summaries: Sequence[RequestSummary]
     new: Sequence[ReportedBug]
+    for_review: Sequence[ReportedBug]
     accepted: Sequence[ReportedBug]
 
 
@@ -102,16 +104,27 @@ def group_by_request(
     findings: Sequence[SweepFinding], requests: Sequence[RequestSummary], labels: Iterable[str] = ()
 ) -> list[RequestSection]:
     """Return a section for each request and further label, the worst new finding's first."""
-    new = [finding for finding in findings if finding.accepted_reason is None]
+    new = [finding for finding in findings if finding.fails_sweep]
+    for_review = [
+        finding for finding in findings if finding.is_for_review and finding.accepted_reason is None
+    ]
     accepted = [finding for finding in findings if finding.accepted_reason is not None]
     summaries: dict[str, list[RequestSummary]] = {}
     for request in requests:
         if request.label:
             summaries.setdefault(request.label, []).append(request)
-    ordered = [*(finding.request for finding in (*new, *accepted)), *summaries, *labels]
+    ordered = [
+        *(finding.request for finding in (*new, *for_review, *accepted)),
+        *summaries,
+        *labels,
+    ]
     return [
         RequestSection(
-            label, summaries.get(label, []), _group_bugs(new, label), _group_bugs(accepted, label)
+            label,
+            summaries.get(label, []),
+            _group_bugs(new, label),
+            _group_bugs(for_review, label),
+            _group_bugs(accepted, label),
         )
         for label in dict.fromkeys(ordered)
     ]
@@ -148,10 +161,14 @@ def _explains(finding: SweepFinding, failure: SweepFinding) -> bool:
 def map_accepted_reasons(
     findings: Sequence[SweepFinding], list_keys: Callable[[SweepFinding], Iterable[str]]
 ) -> dict[str, str]:
-    """Return the reason for each key, such as a case, that belongs to no new finding."""
-    pairs = [(key, finding.accepted_reason) for finding in findings for key in list_keys(finding)]
-    new = {key for key, reason in pairs if reason is None}
-    return {key: reason for key, reason in pairs if reason and key not in new}
+    """Return why each key, such as a case, is tolerated, unless a finding with it fails."""
+    failing = {key for finding in findings if finding.fails_sweep for key in list_keys(finding)}
+    return {
+        key: finding.accepted_reason or REVIEW_REASON
+        for finding in findings
+        for key in list_keys(finding)
+        if key not in failing
+    }
 
 
 def format_section(section: RequestSection) -> list[str]:
@@ -167,10 +184,12 @@ def format_section(section: RequestSection) -> list[str]:
         del rest[0]
     lines += details
 
-    if rest:
+    headlines = [_format_headline(bug) for bug in rest]
+    headlines += [f"For review: {_format_headline(bug)}" for bug in section.for_review]
+    if headlines:
         lines.append("")
-    lines += (truncate_end(_format_headline(bug), LINE_WIDTH) for bug in rest[:MAX_HEADLINES])
-    if omitted := rest[MAX_HEADLINES:]:
+    lines += (truncate_end(headline, LINE_WIDTH) for headline in headlines[:MAX_HEADLINES])
+    if omitted := headlines[MAX_HEADLINES:]:
         lines.append(f"and {pluralize(len(omitted), 'more finding')} on the page")
     if section.accepted:
         counts = Counter(finding.outcome for bug in section.accepted for finding in bug.findings)

@@ -26,6 +26,7 @@ SYMBOLS = {
     "passed": "✓",
     "failed": "F",
     "different": "D",
+    "for review": "R",
     "accepted": "A",
     "unknown": "?",
     "error": "E",
@@ -93,14 +94,25 @@ class SweepReport(NamedTuple):
     error: RunResult | None = None
 
     def mark_accepted(self) -> list[CaseReport]:
-        """Return the cases, with the status "accepted" for those that have no new finding."""
+        """Return the cases, with the status "accepted" or "for review" where it applies."""
         reasons = finding_text.map_accepted_reasons(self.findings, lambda finding: finding.cases)
-        return [
-            case._replace(status="accepted", summary=f"accepted: {reasons[case.description]}")
-            if case.description in reasons and case.status in ("failed", "different")
-            else case
-            for case in self.cases
-        ]
+        reviewed = {
+            case
+            for finding in self.findings
+            if finding.is_for_review and finding.accepted_reason is None
+            for case in finding.cases
+        }
+
+        def mark(case: CaseReport) -> CaseReport:
+            if case.description not in reasons or case.status not in ("failed", "different"):
+                return case
+            if case.description in reviewed:
+                return case._replace(status="for review")
+            return case._replace(
+                status="accepted", summary=f"accepted: {reasons[case.description]}"
+            )
+
+        return list(map(mark, self.cases))
 
 
 class MatrixRow(NamedTuple):
@@ -143,6 +155,8 @@ def _format_totals(report: SweepReport) -> str:
     parts = []
     if sections:
         parts.append(pluralize(sum(len(section.new) for section in sections), "new finding"))
+    if for_review := sum(len(section.for_review) for section in sections):
+        parts.append(f"{pluralize(for_review, 'difference')} for review")
     parts.append(count_cases(report.mark_accepted()))
     if open_gaps := sum(not gap.is_accepted for gap in report.gaps):
         parts.append(f"incomplete, with {pluralize(open_gaps, 'gap')}")
@@ -210,9 +224,7 @@ def format_text(report: SweepReport) -> str:
             lines.append(f"  Reproduce: {first.reproduce}")
         lines.append("")
 
-    has_failure = bool(report.error) or any(
-        finding.accepted_reason is None for finding in report.findings
-    )
+    has_failure = bool(report.error) or any(finding.fails_sweep for finding in report.findings)
     can_pass = bool(report.coverage or report.cases) and not has_failure
     for gap in report.gaps:
         lines += [*gap.format_lines(has_failure=not can_pass), ""]
@@ -249,6 +261,7 @@ def render_page(name: str, report: SweepReport) -> str:
     sections = finding_text.group_by_request(report.findings, report.requests, labels)
     bugs = [bug for section in sections for bug in section.new]
     bugs.sort(key=lambda bug: report.findings.index(bug.main))
+    bugs += (bug for section in sections for bug in section.for_review)
     bugs += (bug for section in sections for bug in section.accepted)
 
     # Each case links to its group of undecided cases, or to the first bug that it shows.
