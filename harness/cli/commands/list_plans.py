@@ -11,7 +11,7 @@ from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import sanitize_line, strip_control_chars
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import NO_WORKLOAD, Plan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import list_component_names, list_validation_notes
 
@@ -82,7 +82,11 @@ def validate_plans(
     Raises:
         PlanError: With all problems in all plans.
     """
-    for plan in plan_loader.load_plans(names, overrides):
+    for plan in plan_loader.load_plans_or_systems(names, overrides):
+        if plan.workload.name == NO_WORKLOAD:
+            echo(f"{plan.path}: ok: {plan.name}")
+            echo("  Note: only the system was validated. `weaklink run` also needs a `workload`")
+            continue
         expected = _format_expectations(plan) or " (expects every check valid)"
         echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{expected}")
         for note in list_validation_notes(plan):

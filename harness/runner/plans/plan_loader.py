@@ -21,7 +21,10 @@ from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.building.build import load_built_plan, load_plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.system_config import locate_errors
 from weaklink.harness.store.file_ownership import is_results_directory
+from weaklink.systems import get_system_traits
 
 T = TypeVar("T")
 
@@ -115,6 +118,26 @@ def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
         PlanError: With the problems of all the plans.
     """
     return _load_each(names, overrides, load_plan)
+
+
+def load_plans_or_systems(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
+    """Load plans like `load_plans`, but let a plan of services lack a workload.
+
+    Such a plan gets its requests from elsewhere, as with `weaklink.start`. Only its system is
+    validated, and its workload is `NO_WORKLOAD`.
+    """
+    return _load_each(names, overrides, _load_plan_or_system)
+
+
+def _load_plan_or_system(path: Path, overrides: Sequence[str | FieldOverride]) -> Plan:
+    draft = PlanDraft(path, overrides)
+    if not draft.tree.child("workload"):
+        draft.keep_only_system()
+        parsed = draft.parse()
+        if parsed.plan and get_system_traits(parsed.plan.system.name).has_services:
+            resolved = ResolvedPlan(parsed.plan, imports_plugins=False, system_only=True)
+            return parsed.require_valid(locate_errors(parsed.plan, resolved.errors))
+    return load_plan(path, overrides)
 
 
 def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPlan]:
