@@ -162,7 +162,21 @@ def _rank_harm(member: _CaseDifference, routine: Collection[StoreTable]) -> tupl
         # The client knows of the failure, and can retry. A row in a log is then all that remains.
         is_routine = is_routine or _are_routine(found.applied, routine)
     has_call = any(key.kind is ChangeKind.CALL for key in keys)
-    return not found.is_harmful, is_routine, found.rank, not has_call, -len(member.harmed)
+    return (
+        not found.is_harmful,
+        is_routine,
+        not _lacks_record(found, routine),
+        found.rank,
+        not has_call,
+        -len(member.harmed),
+    )
+
+
+def _lacks_record(found: Difference, routine: Collection[StoreTable]) -> bool:
+    """Return whether a request made an outside call, but stored none of its new rows."""
+    done = {key.kind for key in found.applied if _get_table(key) not in routine}
+    undone = {deviation.key.kind for deviation in found.unfinished}
+    return ChangeKind.CALL in done and ChangeKind.INSERT in undone - done
 
 
 def _are_routine(keys: Collection[TableKey], routine: Collection[StoreTable]) -> bool:

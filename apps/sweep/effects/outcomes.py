@@ -95,6 +95,10 @@ def classify_retry(
     if not find_unfinished(profile.reference, faulted.effects):
         return _classify_second_request(profile, faulted, retry) or first
     if _is_refused_replay(profile, faulted, retry):
+        # An attempt that has only spent its token has left nothing half done.
+        work = _omit_refusal_tables(profile, faulted)
+        if not has_expected_effects(profile.reference, work.effects):
+            first = classify_request(profile, work)
         return first and replace(first, context=f"{context}, as any repetition does")
     has_succeeded = is_like(retry.reply, profile.reply)
     has_effects = has_expected_effects(profile.reference, retry.effects)
@@ -121,9 +125,27 @@ def _is_refused_replay(
     if retry.reply.status != refusal.status or retry.reply.has_error:
         return False
     reference = profile.reference
+    faulted = _omit_refusal_tables(profile, faulted)
+    retry = _omit_refusal_tables(profile, retry)
     if is_rejection(refusal) and has_expected_effects(reference, faulted.effects):
         return False
     return find_probe_deviations(reference, retry) == find_probe_deviations(reference, faulted)
+
+
+def _omit_refusal_tables(
+    profile: RequestProfile, observed: RequestObservation
+) -> RequestObservation:
+    """Omit the tables that even a refused repetition changes, as when it issues a new token."""
+    once = count_rows(profile.reference)
+    tables = {
+        (key.store, key.table)
+        for key, count in count_rows(profile.twice).items()
+        if count != once.get(key) and key.kind is not ChangeKind.CALL
+    }
+    kept = (
+        change for change in observed.effects if (change.key.store, change.key.table) not in tables
+    )
+    return replace(observed, effects=tuple(kept))
 
 
 def _select_retry_outcome(

@@ -218,7 +218,9 @@ class Difference(Struct, frozen=True):
     @property
     def is_half_done(self) -> bool:
         """Whether the main harm is that the first attempt had only some of its effects."""
-        return bool(self.applied and self.unfinished) and self.outcome is not EffectOutcome.DOUBLED
+        if self.outcome in (EffectOutcome.DOUBLED, EffectOutcome.EXTRA):
+            return False
+        return bool(self.applied and self.unfinished)
 
     @property
     def is_harmful(self) -> bool:

@@ -106,6 +106,19 @@ def test_harm_of_one_attempt(faulted: RequestObservation, outcome: str, is_harmf
     assert (found.outcome, found.is_harmful) == (outcome, is_harmful)
 
 
+@pytest.mark.parametrize(("work", "outcomes"), [((), []), ((MAILS,), ["partial"])])
+def test_spent_token_alone_is_no_half_done_work(
+    work: tuple[TableChange, ...], outcomes: list[str]
+) -> None:
+    spent = TableChange(TableKey("db", "tokens", ChangeKind.DELETE), 1)
+    renewed = TableChange(TableKey("db", "tokens", ChangeKind.UPDATE), 1)
+    normal = CaseRecord(
+        "", observe(302, order(), spent, MAILS), retry=observe(200, order(), renewed, MAILS)
+    )
+    case = CaseRecord("", observe(0, spent, *work), retry=observe(200, renewed, *work))
+    assert [found.outcome for found in classify_case(learn_profile([normal]), case)] == outcomes
+
+
 def test_traceback_before_a_successful_retry_is_no_second_mail() -> None:
     retry = observe(302, order(), mail("admin", "user1", "shop"))
     [found] = classify(observe(500, mail("admin")), retry)
