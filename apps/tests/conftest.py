@@ -1,3 +1,5 @@
-"""Load the options, markers and fixtures of the core's tests, and the container engines."""
+"""Provide the fixtures of the container engines."""
 
-pytest_plugins = ["tests.support.common_plugin", "apps.tests.support.container_engines"]
+from apps.tests.support.container_engines import engine, open_engine_session
+
+__all__ = ["engine", "open_engine_session"]
