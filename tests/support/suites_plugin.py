@@ -80,8 +80,12 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int,
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    is_test_file = collection_path.match("test_*.py")
-    if is_test_file and not _is_collected_for(config.option.suite, collection_path, config):
+    if not collection_path.match("test_*.py"):
+        return None
+    part = config.option.part
+    if part and find_part(os.path.relpath(collection_path, config.rootpath)) != part:
+        return True
+    if not _is_collected_for(config.option.suite, collection_path, config):
         return True
     return None
 
