@@ -15,6 +15,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.plugins import SEEDED_BUGS_DIR
 from weaklink.harness.base.project_imports import resolve_module_name
 
@@ -144,10 +145,18 @@ def _user_module_files(*modules: str) -> list[tuple[str, Path]]:
             module
             for _, path in files
             if path.suffix == ".py"
-            for module in _imported_modules(ast.parse(path.read_bytes()))
+            for module in _imported_modules(_parse_source(path))
         }
         pending += filter(_is_user_module, imported - visited)
     return sources
+
+
+def _parse_source(path: Path) -> ast.Module:
+    source = path.read_bytes()
+    # Python 3.11 raises SystemError if a collection lets other code parse in the meantime, as
+    # Dask's threads do when they format a traceback (CPython issue 106905).
+    with gc_paused():
+        return ast.parse(source)
 
 
 def _imported_modules(node: ast.AST) -> Iterator[str]:
