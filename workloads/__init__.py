@@ -85,7 +85,8 @@ WORKLOADS_BY_SYSTEM = {
     "maelstrom": _make_registry(_MAELSTROM),
     "program": _PROGRAM_WORKLOADS,
     "services": _SERVICE_WORKLOADS,
-    "compose": _SERVICE_WORKLOADS,
+    # The systems of optional packages also consist of services.
+    **dict.fromkeys(ExtensionPoint("EXTERNAL_SYSTEMS"), _SERVICE_WORKLOADS),
 }
 
 # The module that defines each workload's seeded bugs, which a plan selects with `bug`. Only the

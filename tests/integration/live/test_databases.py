@@ -262,7 +262,7 @@ def test_startup_timeout_reports_readiness_exception(
 
 
 def make_etcd_plan(**fields: Any) -> Plan:
-    fields = {"driver": "live", "workload": ComponentSpec("register"), **fields}
+    fields = {"driver": DriverMode.LIVE, "workload": ComponentSpec("register"), **fields}
     return Plan(name="x", system=ComponentSpec("etcd"), **fields)
 
 
