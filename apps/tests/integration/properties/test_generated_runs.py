@@ -55,7 +55,7 @@ def deploy_http(scenario: Scenario, directory: Path) -> Deployment:
     server = Path(__file__).with_name("order_server.py")
     service = {
         "command": [sys.executable, str(server), "{client}", str(directory / "scenario.json")],
-        "environment": {"PYTHONPATH": str(server.parents[3])},
+        "environment": {"PYTHONPATH": str(server.parents[4])},
     }
     operation: dict[str, Any] = {"post": "/", "json": {"item": "{unique}"}}
     if scenario.has_server_ids:
