@@ -210,7 +210,7 @@ def _find_usual_recipients(reference: EffectReference, key: TableKey) -> set[str
 
 
 def _separate_other_mails(reference: EffectReference, effects: Effects) -> Effects:
-    """Move the mails that go to other recipients than usual to tables of their own.
+    """Move the mails that go to other recipients than usual to separate tables.
 
     A traceback for the administrator neither repeats nor replaces the mail for the customer.
     """
