@@ -16,7 +16,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.apps.cluster.config import extend_config
-from weaklink.apps.cluster.driver import ApplicationDriver
 from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.apps.simulation.controller_protocol import (
     USER_PYTHONPATH_VAR,
@@ -89,6 +88,8 @@ def enter_controller() -> None:
 
 def main() -> None:
     """Fetch the plan from the simulator, run it with the live driver, and report the result."""
+    from weaklink.apps.cluster.driver import ApplicationDriver  # This imports httpx; see above.
+
     enter_controller()
     setup, folder, hook, properties = pickle.loads(call_simulator("plan"))
     redactor: Callable[[str], str] = str

@@ -85,6 +85,7 @@ PRELOADED_PACKAGES = (
     "weaklink.checker.run.node_reports",
     "weaklink.systems.services.system",
     "weaklink.apps.services.workload.assembly",
+    "weaklink.apps.cluster.driver",
     "weaklink.apps.cluster.selection",
     "weaklink.apps.simulation.backend.cluster",
     "weaklink.apps.simulation.provider",
