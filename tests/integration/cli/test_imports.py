@@ -28,18 +28,15 @@ OTHER_WORKLOADS = {"weaklink.workloads.kafka", "weaklink.checker.transactions"}
 # The modules for external programs and applications, as patterns of their names below `weaklink`.
 APPLICATION_MODULES = (
     "apps.*",
-    "checker.run.operation_*",
     "harness.base.request_trace",
     "harness.base.tls_contexts",
     "harness.client.*sql*",
-    "harness.client.command_options",
     "harness.client.http*",
     "harness.client.postgres",
     "harness.client.redis",
     "harness.client.request*",
     "harness.client.response*",
     "harness.client.service*",
-    "harness.contracts.application",
     "harness.drivers.live.external_*",
     "harness.drivers.live.network.*relay*",
     "nemesis.connection_reset",

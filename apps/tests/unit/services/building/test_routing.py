@@ -13,9 +13,11 @@ from tests.unit.systems.services.test_multi_service import (
     reports_state,
     shop_plan,
 )
+from weaklink.apps.cluster.config import extend_config
+from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
+from weaklink.harness.runner.building.build import assemble_test, load_built_plan, load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.systems.services.system import ServicesSystem
 
@@ -37,7 +39,8 @@ def test_database_of_custom_operations_is_not_asked_for_its_final_state() -> Non
 
 def test_name_of_an_operation_does_not_make_it_read_only() -> None:
     workload = {"operations": {"read": {"post": "/search"}, "order": {"post": "/orders"}}}
-    application = load_built_plan(shop_plan(workload=workload)).application
+    test = assemble_test(load_built_plan(shop_plan(workload=workload)))
+    application = extend_config(test.driver_config).application
     assert application and not application.clients.client_settings.read_operations
 
 
@@ -95,9 +98,11 @@ def test_ambiguous_request_must_name_its_service() -> None:
 
 def test_property_query_requires_service_that_supports_it() -> None:
     query = {"sql": "select 1", "expect": 1}
-    assert load_plan(
-        shop_plan(workload=ORDERS, properties=[{"name": "a", "always": query}])
-    ).properties
+    assert (
+        load_plan(shop_plan(workload=ORDERS, properties=[{"name": "a", "always": query}]))
+        .get_section(ApplicationSection)
+        .properties
+    )
     assert plan_issues(
         workload=ORDERS, properties=[{"name": "a", "always": {**query, "service": "queue"}}]
     ) == [("properties.0.always.service", "unsupported")]
