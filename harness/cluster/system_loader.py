@@ -1,4 +1,4 @@
-"""Load a system that a test starts and uses by itself, without a workload."""
+"""Load a system that a test starts and uses directly, without a workload."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ from weaklink.harness.plan.yaml_source import PlanNode
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
-NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses by itself.
+NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses directly.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
 STANDARD_KIND = "standard"  # See `Plan.kind`.
