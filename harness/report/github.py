@@ -22,8 +22,8 @@ from weaklink.harness.report.markdown import escape_markdown, format_code_block
 from weaklink.harness.store.acceptance_history import AcceptanceStatus
 from weaklink.harness.store.job_status import JobStatus
 from weaklink.harness.store.triage import (
-    ACCEPTED,
     ACTIVE_STATES,
+    TOLERATED_STATES,
     FailureGroup,
     TriageReport,
     format_day_and_time,
@@ -98,7 +98,7 @@ def format_job_summary(
         ]
         if len(others) > MAX_LISTED_GROUPS:
             lines.append(f"- {len(others) - MAX_LISTED_GROUPS:,} more")
-        is_current = detailed or others[0].state == ACCEPTED
+        is_current = detailed or others[0].state in TOLERATED_STATES
         heading = "### Other failures" if is_current else "### Earlier failures"
         parts += [heading, "\n".join(lines)]
 

@@ -38,6 +38,7 @@ from weaklink.harness.store.run_directory import (
 from weaklink.harness.store.run_result import RunResult
 
 TALLIES_DIRECTORY = "sessions"
+REVIEW_REASON = "listed for review, because it shows no harm"
 SESSION_ID_FILE = "session-id"  # In the directory of a run, if its session has an ID.
 UNFINISHED = -1  # The exit code of a run that has no results.
 
@@ -99,7 +100,8 @@ class FailureStats(Struct, omit_defaults=True):
     `runs` is the total, and `configurations` counts runs by configuration (see
     `describe_configuration`). `first` and `last` are the start times of the first and last run. The
     other fields describe the best example. Its directory is relative to the results directory, or
-    "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence.
+    "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence,
+    or the search has given `REVIEW_REASON`.
     """
 
     runs: RunCount
@@ -113,6 +115,11 @@ class FailureStats(Struct, omit_defaults=True):
     remedy: str = ""
     accepted_reason: str = ""
     is_simulated: bool = False
+
+    @property
+    def is_for_review(self) -> bool:
+        """Whether the search tolerates the failure, although the user has not accepted it."""
+        return self.accepted_reason == REVIEW_REASON
 
 
 class PlanFileTally(Struct, omit_defaults=True):

@@ -38,8 +38,10 @@ NOT_SEEN = "not seen"
 NOT_RUN = "not run"
 RESOLVED = "resolved"
 ACCEPTED = "accepted"  # Seen in the latest session, by a search that accepts it.
-TRIAGE_STATES = (NEW, REGRESSED, ONGOING, ACCEPTED, NOT_SEEN, NOT_RUN, RESOLVED)
+FOR_REVIEW = "for review"  # Seen in the latest session, by a search that only lists it.
+TRIAGE_STATES = (NEW, REGRESSED, ONGOING, FOR_REVIEW, ACCEPTED, NOT_SEEN, NOT_RUN, RESOLVED)
 ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not accepted.
+TOLERATED_STATES = (FOR_REVIEW, ACCEPTED)
 
 # A failure is resolved once it would have been expected this many times without occurring.
 MIN_EXPECTED_OCCURRENCES = 3
@@ -291,10 +293,14 @@ class _FailureTracker:
             self.passed.update({config: session.passed.get(config, 0) for config in self.failed})
             if any(_has_returned_in(session, entry) for entry in entries):
                 self.state = ONGOING if self.state in (REGRESSED, ONGOING) else REGRESSED
+            elif stats.is_for_review:
+                self.state = FOR_REVIEW
             elif stats.accepted_reason:
                 self.state = ACCEPTED
+            elif self.state in TOLERATED_STATES:
+                self.state = NEW
             else:
-                self.state = {"": NEW, ACCEPTED: NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
+                self.state = {"": NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
             return SessionStatus(self.state, stats.runs)
 
         passed = {config: session.passed.get(config, 0) for config in self.failed}
@@ -358,7 +364,7 @@ def _build_failure_group(
     run_dir = run_dirs.get(example.directory)
     plot = find_first_plot(run_dir) if run_dir else None
     sentences = _explain_state(tracker, tallies, first_seen, runs)
-    reason = sightings[-1].accepted_reason
+    reason = "" if sightings[-1].is_for_review else sightings[-1].accepted_reason
     if reason and tracker.state in (ACCEPTED, NOT_SEEN, NOT_RUN):
         sentences.append(f"Accepted: {sanitize_line(reason)}")
     return FailureGroup(
@@ -397,7 +403,7 @@ def _explain_state(
     session = tallies[-1]
     stats = sightings[-1]
     retried = session.retried.get(tracker.signature, [])
-    if tracker.state == ACCEPTED:
+    if tracker.state in TOLERATED_STATES:
         return [f"Seen in {pluralize(stats.runs, 'run')}."]
     is_fixed = bool(retried) and all(exit_code == EXIT_OK for exit_code in retried)
 

@@ -12,10 +12,10 @@ from weaklink.apps.sweep.effects.records import ChangeKind, Deviation
 from weaklink.apps.sweep.report.case_view import format_watch
 from weaklink.apps.sweep.session_spec import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import pluralize, sanitize_line, truncate_end
+from weaklink.harness.store.campaign_stats import REVIEW_REASON
 
 UNDER_LOAD = "Under the whole workload"
 RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
-REVIEW_REASON = "listed for review, because it shows no harm"
 LINE_WIDTH = 120
 MAX_DETAIL_LINES = 24  # For each request, so that it fits on one screen.
 MAX_HEADLINES = 4

@@ -36,12 +36,14 @@ from weaklink.harness.store.run_result import capitalize_sentence, first_clause
 from weaklink.harness.store.triage import (
     ACCEPTED,
     ACTIVE_STATES,
+    FOR_REVIEW,
     NEW,
     NOT_RUN,
     NOT_SEEN,
     ONGOING,
     REGRESSED,
     RESOLVED,
+    TOLERATED_STATES,
     TRIAGE_STATES,
     FailureGroup,
     SessionSummary,
@@ -54,13 +56,14 @@ MAX_SESSIONS = 14  # Columns in the tables of sessions.
 MAX_LATEST_RUNS = 6
 INITIAL_ROW_COUNT = 20  # Rows of the table of runs that are shown at first.
 
-_CURRENT_STATES = (*ACTIVE_STATES, ACCEPTED)  # These groups come before the latest runs.
+_CURRENT_STATES = (*ACTIVE_STATES, *TOLERATED_STATES)  # These groups come before the latest runs.
 _EXIT_CODES_WORST_FIRST = (EXIT_FAILED, EXIT_ERROR, EXIT_UNKNOWN, EXIT_OK)
 _CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
 _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session.",
     REGRESSED: "These failures were resolved, but occurred again in the latest session.",
     ONGOING: "Seen in earlier sessions and in the latest one.",
+    FOR_REVIEW: "Seen in the latest session. These show no harm, so they do not fail the search.",
     ACCEPTED: "Seen in the latest session, and accepted with `weaklink accept`.",
     NOT_SEEN: "Not seen in the latest session, but too few runs have passed to "
     "consider these failures resolved.",

@@ -14,7 +14,7 @@ from PIL import Image
 
 from tests.support.browser import Browser
 from weaklink.harness import report
-from weaklink.harness.store.campaign_stats import RunTally, SavedRunSummary
+from weaklink.harness.store.campaign_stats import REVIEW_REASON, RunTally, SavedRunSummary
 from weaklink.harness.store.run_directory import FORMAT_VERSION, write_json
 
 
@@ -81,6 +81,19 @@ def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None
     assert "passed" in second and "1,234" in second
     assert "new%20one/20260201T100000.250%2B0000/report.html" in table.links
     assert not any("//" in link or link.startswith("http") for link in table.links)
+
+
+@pytest.mark.parametrize(
+    ("reason", "state"), [(REVIEW_REASON, "for review"), ("Issue 7", "accepted")]
+)
+def test_only_a_failure_that_the_user_accepted_is_shown_as_accepted(
+    tmp_path: Path, reason: str, state: str
+) -> None:
+    started = "20260201T100000.250+0000"
+    write_run(tmp_path, "shop", started, exit_code=1, signature="extra", accepted_reason=reason)
+    page = report.write_results_index(tmp_path).read_text()
+    assert f"Nothing new: 1 {state}" in page
+    assert ("Accepted" in page) == (state == "accepted")
 
 
 def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: Path) -> None:
