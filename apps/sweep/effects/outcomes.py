@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 
@@ -12,12 +13,19 @@ from weaklink.apps.sweep.effects.records import (
     Deviation,
     DeviationKind,
     Difference,
+    EffectFeature,
     EffectOutcome,
     EffectReference,
     Effects,
+    TableChange,
     TableKey,
 )
-from weaklink.apps.sweep.effects.reference import count_rows, find_deviations, has_expected_effects
+from weaklink.apps.sweep.effects.reference import (
+    count_features,
+    count_rows,
+    find_deviations,
+    has_expected_effects,
+)
 from weaklink.apps.sweep.session_spec import (
     CaseKind,
     CaseRecord,
@@ -96,7 +104,7 @@ def classify_retry(
         return _classify_second_request(profile, faulted, retry) or first
     if _is_refused_replay(profile, faulted, retry):
         # An attempt that has only spent its token has left nothing half done.
-        work = _omit_refusal_tables(profile, faulted)
+        work = _omit_refusal_changes(profile, faulted, attempts=1)
         if not has_expected_effects(profile.reference, work.effects):
             first = classify_request(profile, work)
         return first and replace(first, context=f"{context}, as any repetition does")
@@ -125,27 +133,42 @@ def _is_refused_replay(
     if retry.reply.status != refusal.status or retry.reply.has_error:
         return False
     reference = profile.reference
-    faulted = _omit_refusal_tables(profile, faulted)
-    retry = _omit_refusal_tables(profile, retry)
+    faulted = _omit_refusal_changes(profile, faulted, attempts=1)
+    retry = _omit_refusal_changes(profile, retry, attempts=2)
     if is_rejection(refusal) and has_expected_effects(reference, faulted.effects):
         return False
     return find_probe_deviations(reference, retry) == find_probe_deviations(reference, faulted)
 
 
-def _omit_refusal_tables(
-    profile: RequestProfile, observed: RequestObservation
+def _omit_refusal_changes(
+    profile: RequestProfile, observed: RequestObservation, *, attempts: int
 ) -> RequestObservation:
-    """Omit the tables that even a refused repetition changes, as when it issues a new token."""
-    once = count_rows(profile.reference)
-    tables = {
-        (key.store, key.table)
-        for key, count in count_rows(profile.twice).items()
-        if count != once.get(key) and key.kind is not ChangeKind.CALL
-    }
-    kept = (
-        change for change in observed.effects if (change.key.store, change.key.table) not in tables
-    )
-    return replace(observed, effects=tuple(kept))
+    """Omit the changes to stored data that do not exceed those of so many refused `attempts`.
+
+    A refusal's own changes are what a second request adds to the first in the reference runs, such
+    as a row in a log. If it issues a new token, that makes up for the deletion of the spent one.
+    """
+    once = dict(profile.retried.expected)
+    refusal = Counter(dict(profile.twice.expected))
+    refusal.subtract(once)
+
+    def is_work(change: TableChange) -> bool:
+        rows = EffectFeature(change.key)
+        if change.key.kind is ChangeKind.CALL:
+            return True
+        if change.key.kind is ChangeKind.DELETE:
+            # In a table without a key, the new token turns the deletion into an update.
+            inserts = EffectFeature(replace(change.key, kind=ChangeKind.INSERT))
+            replaced = refusal[inserts] - refusal[rows]
+            if change.count <= min(replaced, once.get(rows, 0)):
+                return False
+        return any(
+            count > attempts * refusal[feature]
+            for feature, count in count_features((change,)).items()
+            if feature == rows or feature in once
+        )
+
+    return replace(observed, effects=tuple(filter(is_work, observed.effects)))
 
 
 def _select_retry_outcome(
