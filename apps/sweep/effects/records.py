@@ -137,7 +137,6 @@ class Deviation(Struct, frozen=True, order=True):
         expected: The normal count or values as text, like `actual`.
         size: By how many rows the count differs. For a column, it is at least 1.
         values: The new values of a column, or those that identify the missing or surplus rows.
-        hides_work: Whether a changed value is what a missing or repeated write would leave.
     """
 
     key: TableKey
@@ -147,7 +146,6 @@ class Deviation(Struct, frozen=True, order=True):
     actual: str
     size: int = 1
     values: tuple[str, ...] = ()
-    hides_work: bool = False
 
     def __str__(self) -> str:
         store = self.key.store
@@ -224,10 +222,11 @@ class Difference(Struct, frozen=True):
 
     @property
     def is_harmful(self) -> bool:
-        """Whether work is lost, half done or doubled, or the system is stuck."""
-        if self.outcome is EffectOutcome.CHANGED:
-            was_half_done = self.is_half_done and any(
-                deviation.kind is DeviationKind.MISSING for deviation in self.unfinished
-            )
-            return was_half_done or any(deviation.hides_work for deviation in self.deviations)
-        return self.outcome not in (EffectOutcome.APPLIED_ALTHOUGH_REJECTED, EffectOutcome.EXTRA)
+        """Whether work is lost, half done or doubled, or the system is stuck.
+
+        A changed value always counts. Snapshots show an insert and later updates of its row as one
+        insert, so a lost or repeated update can leave any value in any column.
+        """
+        if self.outcome in (EffectOutcome.APPLIED_ALTHOUGH_REJECTED, EffectOutcome.EXTRA):
+            return any(deviation.key.kind is ChangeKind.DELETE for deviation in self.deviations)
+        return True

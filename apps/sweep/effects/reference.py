@@ -384,27 +384,7 @@ def _explain_features(
     values = _list_new_values(expected, actual) if kind is DeviationKind.CHANGED else ()
     expected_text = _describe_column(expected, is_update=is_update)
     actual_text = _describe_column(actual, is_update=is_update)
-    hides_work = kind is DeviationKind.CHANGED and any(map(_shows_work, wrong.values()))
-    return Deviation(
-        key, kind, feature.column, expected_text, actual_text, size, values, hides_work
-    )
-
-
-def _shows_work(feature: EffectFeature) -> bool:
-    """Return whether a write must be missing or repeated if a column lacks this feature.
-
-    Snapshots show an order that is inserted as "pending" and then updated to "paid" as one insert.
-    Losing that update therefore changes only a value. A count of attempts, the time of the next
-    one, or an error in a column that is normally null does not mean that work was lost.
-    """
-    if feature.key.kind is ChangeKind.CALL:
-        return _names_recipients(feature)
-    if feature.measure is Measure.VALUE:
-        value = json.loads(feature.value)
-        if isinstance(value, str):
-            return bool(value) and not value.startswith("<")  # As in "<now>".
-        return isinstance(value, bool)
-    return feature.measure is not Measure.WORD
+    return Deviation(key, kind, feature.column, expected_text, actual_text, size, values)
 
 
 def _explain_words(

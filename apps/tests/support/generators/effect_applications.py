@@ -136,7 +136,7 @@ class ModelApplication:
                 is_same = job.traffic is Traffic.SAME_VALUES
                 request = RECORDED_REQUEST if is_same else self._rng.getrandbits(40)
                 self._apply(AppliedWrite(job, request))
-        return _compare_snapshots(self._snapshot, self._rows)
+        return compare_snapshots(self._snapshot, self._rows)
 
     def _apply(self, applied: AppliedWrite) -> None:
         write = applied.write
@@ -197,7 +197,7 @@ class ModelApplication:
         self._rows[key] = row
 
 
-def _compare_snapshots(before: Rows, after: Rows) -> Effects:
+def compare_snapshots(before: Rows, after: Rows) -> Effects:
     changes = defaultdict(list)
     for (table, key), row in (before | after).items():
         old = before.get((table, key))

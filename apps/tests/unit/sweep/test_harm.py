@@ -93,7 +93,7 @@ def test_refused_replay_does_not_excuse_a_mail_without_its_record(
         (observe(302, order(), mail("user1", "shop", "shop")), "doubled", True),
         (observe(302, order(), mail("user1", "admin")), "lost", True),
         (observe(302, order(), mail("user1", "user1")), "changed", True),
-        (observe(302, order(attempts=2, error="timeout"), MAILS), "changed", False),
+        (observe(302, order(attempts=2, error="timeout"), MAILS), "changed", True),
         (observe(302, order(status="pending"), MAILS), "changed", True),
         (observe(302, order(sent=False), MAILS), "changed", True),
         (observe(302, order(paid_at=None), MAILS), "changed", True),
