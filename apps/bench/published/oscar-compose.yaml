@@ -7,4 +7,4 @@ system:
     mail: {stub: smtp}
     web: {startup_timeout: 3m}
 workload:
-  command: ["${PUBLISHED}/oscar/venv/bin/pytest", -q, -c, /dev/null, -p, "no:cacheprovider", apps/bench/published/oscar/test_checkout.py]
+  command: ["${PUBLISHED}/oscar/venv/bin/pytest", -q, -c, /dev/null, --noconftest, -p, "no:cacheprovider", apps/bench/published/oscar/test_checkout.py]

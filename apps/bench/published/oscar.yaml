@@ -14,4 +14,4 @@ system:
       restart: always
       startup_timeout: 3m
 workload:
-  command: ["${PUBLISHED}/oscar/venv/bin/pytest", -q, -c, /dev/null, -p, "no:cacheprovider", apps/bench/published/oscar/test_checkout.py]
+  command: ["${PUBLISHED}/oscar/venv/bin/pytest", -q, -c, /dev/null, --noconftest, -p, "no:cacheprovider", apps/bench/published/oscar/test_checkout.py]

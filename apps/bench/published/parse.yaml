@@ -11,4 +11,4 @@ system:
       restart: always
       startup_timeout: 3m
 workload:
-  command: ["${PUBLISHED}/parse/venv/bin/pytest", -q, -c, /dev/null, -p, "no:cacheprovider", apps/bench/published/parse/test_notes.py]
+  command: ["${PUBLISHED}/parse/venv/bin/pytest", -q, -c, /dev/null, --noconftest, -p, "no:cacheprovider", apps/bench/published/parse/test_notes.py]
