@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import Any
 
 import uvloop
-from echo_system import EchoRequest, EchoSystem
+from echo_system import EchoReply, EchoRequest, EchoSystem
 
 from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.drivers.live.network.connections import (
     LOOPBACK,
@@ -32,6 +33,7 @@ from weaklink.harness.drivers.live.network.connections import (
 from weaklink.harness.drivers.live.node_main import NodeRuntime
 
 SECRET = b"of this run"
+MARKER_ID = -1  # Of a reply that answers no request.
 
 
 class GatedFsync:
@@ -40,23 +42,50 @@ class GatedFsync:
     def __init__(self) -> None:
         self._real_fsync = os.fsync
         self._permits = threading.Semaphore(0)
+        self._calls = threading.Semaphore(0)
         self.sync_count = 0
         os.fsync = self._sync
 
     def _sync(self, fd: int) -> None:
-        assert self._permits.acquire(timeout=5)
+        self._calls.release()
+        self._permits.acquire()
         self._real_fsync(fd)
         self.sync_count += 1
 
+    async def wait_for_call(self) -> None:
+        await asyncio.to_thread(self._calls.acquire)
+
     def allow_one_sync(self) -> None:
         self._permits.release()
+
+
+class ObservedNode(NodeRuntime):
+    """A node that signals each request and each finished sync, once it has handled them."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop)
+        self.handled_requests = asyncio.Semaphore(0)
+        self.handled_syncs = asyncio.Semaphore(0)
+
+    def _on_message(self, source: str, message: Message, sent: int) -> None:
+        super()._on_message(source, message, sent)
+        self.handled_requests.release()
+
+    def _on_durable(self, sequence: int) -> None:
+        super()._on_durable(sequence)
+        self.handled_syncs.release()
+
+    def send_marker(self) -> None:
+        """Send a reply that bypasses the barrier, and so follows exactly those already sent."""
+        self._transport.send("c0", EchoReply(MARKER_ID), 0)
 
 
 class NodeTestClient:
     """The controller and a client of one node that runs in this process."""
 
     def __init__(self) -> None:
-        self.reply_ids: list[int] = []
+        self._reply_ids: list[int] = []
+        self._unread_ids: asyncio.Queue[int] = asyncio.Queue()
         self.control_messages: asyncio.Queue[Any] = asyncio.Queue()
         self.channel = control_channel.ControlChannel(
             control_channel.FromNode, self.control_messages.put_nowait, lambda: None
@@ -64,7 +93,7 @@ class NodeTestClient:
 
     async def open(self, directory: Path) -> None:
         loop = asyncio.get_running_loop()
-        self.node = NodeRuntime(loop)
+        self.node = ObservedNode(loop)
         controller_socket, node_socket = socket.socketpair()
         await loop.create_unix_connection(lambda: self.channel, sock=controller_socket)
         await loop.create_unix_connection(lambda: self.node.channel, sock=node_socket)
@@ -79,18 +108,22 @@ class NodeTestClient:
         assert await self.control_messages.get() == control_channel.NodeReady()
         codec = FrameCodec(EchoSystem.message)
         connection = FramedConnection(
-            codec, lambda _, reply, _sent: self.reply_ids.append(reply.id)
+            codec, lambda _, reply, _sent: self._unread_ids.put_nowait(reply.id)
         )
         self.connection = await connect_authenticated(
             SECRET, lambda: connection, (LOOPBACK, listening.client_port)
         )
 
-    def send_request(self, request_id: int, f: str) -> None:
+    async def deliver_request(self, request_id: int, f: str) -> None:
         self.connection.send("c0", EchoRequest(request_id, f, request_id))
+        await self.node.handled_requests.acquire()
 
-
-async def wait_briefly() -> None:
-    await asyncio.sleep(0.05)
+    async def collect_reply_ids(self) -> list[int]:
+        """Return the IDs of all replies that the node has sent so far."""
+        self.node.send_marker()
+        while (reply_id := await self._unread_ids.get()) != MARKER_ID:
+            self._reply_ids.append(reply_id)
+        return self._reply_ids
 
 
 def print_json(value: Any) -> None:
@@ -100,24 +133,23 @@ def print_json(value: Any) -> None:
 async def run_ordering_scenario(client: NodeTestClient, disk: GatedFsync) -> None:
     """Send alternating reads and writes, then allow one fsync at a time."""
     for request_id, f in enumerate(("echo", "put", "echo", "put", "echo")):
-        client.send_request(request_id, f)
-        await wait_briefly()
-    print_json(client.reply_ids)
+        await client.deliver_request(request_id, f)
     for _ in range(2):
+        await disk.wait_for_call()
+        print_json(await client.collect_reply_ids())
         disk.allow_one_sync()
-        await wait_briefly()
-        print_json(client.reply_ids)
+        await client.node.handled_syncs.acquire()
+    print_json(await client.collect_reply_ids())
 
 
 async def run_group_commit_scenario(client: NodeTestClient, disk: GatedFsync) -> None:
     """Send many writes while the first fsync is blocked."""
     for request_id in range(20):
-        client.send_request(request_id, "put")
-        await asyncio.sleep(0.002)
-    disk.allow_one_sync()
-    disk.allow_one_sync()
-    await wait_briefly()
-    print_json(client.reply_ids)
+        await client.deliver_request(request_id, "put")
+    for _ in range(2):
+        disk.allow_one_sync()
+        await client.node.handled_syncs.acquire()
+    print_json(await client.collect_reply_ids())
 
 
 async def main(directory: Path, scenario: str) -> None:
