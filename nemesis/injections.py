@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.history.op import INFO, NEMESIS, Op
-from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
+from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.nemesis import target
 from weaklink.nemesis.options import FaultDefinition
 
@@ -77,7 +77,8 @@ class FaultInjections:
             return _get_trigger_name(event) in triggers and event.time >= not_before
 
         def inject_after(start_op: Op, event: Op) -> Iterable[Any]:
-            delay = schedule.trigger_delay or self._get_minimum_delay(event)
+            trigger = _get_trigger_name(event)
+            delay = schedule.trigger_delay or self._fault.get_minimum_delay(trigger)
             return gen.sleep(delay), *self._inject(_bind_trigger(start_op, event), duration)
 
         for start_op in self._start_ops:
@@ -95,17 +96,6 @@ class FaultInjections:
 
     def _add_jitter(self, mean: Nanos) -> Nanos:
         return round(mean * self._rng.uniform(0.5, 1.5))
-
-    def _get_minimum_delay(self, event: Op) -> Nanos:
-        """Return the least time between a triggering event and its fault.
-
-        That is a nanosecond, so that the same fault at a fixed time also follows the event. But a
-        program may be suspended until its fault is injected, and must not wait for a timer.
-        """
-        is_program_event = trigger_verb(_get_trigger_name(event)) in PROGRAM_VERBS
-        if is_program_event or self._fault.trigger_suspends_node:
-            return 0
-        return 1
 
 
 class _RepeatedInjection(IgnoresEvents, frozen=True):

@@ -11,7 +11,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
 from weaklink.harness.history.op import Op
-from weaklink.harness.injection.triggers import ScheduleOptions
+from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.nemesis import target
 
 _Alternative = str | list[str] | dict[Literal["together"], list[str]]
@@ -65,7 +65,6 @@ class FaultDefinition(Struct, frozen=True):
             None, they are the start op, a sleep and the stop op.
         conflicts: Which operations must not overlap with those of other faults.
         needs: What the fault requires of the driver and the checkers.
-        trigger_suspends_node: Whether the node that triggers the fault waits for its injection.
     """
 
     nemesis: Nemesis
@@ -74,8 +73,15 @@ class FaultDefinition(Struct, frozen=True):
     default_duration: Nanos | None = None
     cycle: Callable[[Op, Nanos, Op], Iterable[Any]] | None = None
     conflicts: FaultConflicts = FaultConflicts()
-    trigger_suspends_node: bool = False
     needs: FaultNeeds = FaultNeeds()
+
+    def get_minimum_delay(self, trigger: str) -> Nanos:
+        """Return the least time between the event that `trigger` names and the fault.
+
+        That is a nanosecond, so that the same fault at a fixed time also follows the event. But a
+        program may be suspended until its fault is injected, and must not wait for a timer.
+        """
+        return 0 if trigger_verb(trigger) in PROGRAM_VERBS else 1
 
 
 class FaultOptions(ScheduleOptions):

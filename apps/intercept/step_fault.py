@@ -20,7 +20,7 @@ from weaklink.apps.intercept.steps import (
     StepEffect,
     StepFault,
 )
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
 from weaklink.harness.contracts.nemesis import (
@@ -202,8 +202,12 @@ class StepOptions(FaultOptions, kw_only=True):
         return ScheduleOptions(trigger=self.to_fault().trigger, not_before=0, duration=duration)
 
 
+class _StepFaultDefinition(FaultDefinition, frozen=True):
+    def get_minimum_delay(self, trigger: str) -> Nanos:
+        """Return 0, because the node that reaches the step waits for the injection."""
+        return 0
+
+
 def step_fault(options: StepOptions) -> FaultDefinition:
     """Define the `step` fault, which hits one occurrence of one request."""
-    return FaultDefinition(
-        StepNemesis(options.to_fault()), "start-step", "stop-step", trigger_suspends_node=True
-    )
+    return _StepFaultDefinition(StepNemesis(options.to_fault()), "start-step", "stop-step")
