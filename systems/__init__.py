@@ -7,9 +7,12 @@ Each name maps to a "module:factory" reference, which is imported on first use. 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from weaklink.harness.base.extensions import ExtensionPoint
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.driver import SystemSpec
 
 if __name__ != "weaklink.systems":  # Importing it from a checkout's root would make a second copy.
     raise ModuleNotFoundError("systems is imported as weaklink.systems", name="systems")
@@ -72,9 +75,6 @@ class SystemTraits(NamedTuple):
         first_node_number: The number in the name of the first node.
         has_services: Whether the system consists of services. They determine its nodes, so it is
             built before the workload, and receives the workload's options.
-        takes_workload: Whether its factory takes those options too, as the parameter `workload`.
-        discovers_nodes: Whether its nodes are known only once it is built, and not from the plan.
-        size_description: What reports say in place of the plan's number of nodes, or "".
         runs_project_files: Whether its commands may use any file of the user's project.
         named_after_program: Whether its display name comes from the program in its options.
         plan_defines_client: Whether the plan defines the client's operations and the state dump.
@@ -84,14 +84,26 @@ class SystemTraits(NamedTuple):
 
     first_node_number: int = 1
     has_services: bool = False
-    takes_workload: bool = False
-    discovers_nodes: bool = False
-    size_description: str = ""
     runs_project_files: bool = False
     named_after_program: bool = False
     plan_defines_client: bool = False
     node_kinds: Mapping[str, str] = {}
     role_descriptions: Mapping[str, str] = {}
+
+    def get_factory_arguments(self, spec: SystemSpec) -> Mapping[str, object]:
+        """Return the keyword arguments that the system's factory takes besides its options."""
+        return {"nodes": spec.nodes}
+
+    def list_declared_services(self, options: Mapping[str, object]) -> list[str] | None:
+        """Return the services that possibly invalid options name, or None if they do not tell."""
+        services = options.get("services")
+        return list(services) if self.has_services and isinstance(services, Mapping) else []
+
+    def describe_size(self, nodes: int) -> str:
+        """Return what reports say about the system's size, given the plan's `nodes`."""
+        from weaklink.harness.history.formatting import pluralize  # Nodes start without it.
+
+        return pluralize(nodes, "node")
 
 
 _TRAITS = {

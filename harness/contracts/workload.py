@@ -159,10 +159,10 @@ class SystemInfo(Struct, frozen=True):
         name: The display name. For a program, this is the name of its executable.
         driver: The driver that ran the system.
         seeded_bugs: The variants that the plan installs in the system and the workload, by name.
-        size_description: What to say in place of the plan's number of nodes, or "".
+        size_description: How large the system is, such as "5 nodes".
     """
 
     name: str
     driver: DriverKind
-    seeded_bugs: Mapping[str, SeededVariant] = {}
-    size_description: str = ""
+    seeded_bugs: Mapping[str, SeededVariant]
+    size_description: str

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.plan.schema import dump_plan, format_hosts
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
@@ -263,11 +263,10 @@ def _list_run_facts(run: ReportedRun) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
     plan = run.plan
     history = run.history
-    size = run.system.size_description or pluralize(plan.nodes, "node")
     faults = [fault.name for fault in plan.nemesis]
     return [
         ("plan", plan.name),
-        ("system", f"{run.system.name}, {size}"),
+        ("system", f"{run.system.name}, {run.system.size_description}"),
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(faults)) or "none"),

@@ -174,11 +174,10 @@ def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
     factory = system_factory(spec.name, is_trusted=is_trusted)
     has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES
     options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
-    arguments = _factory_arguments(factory, options, ("nodes",))
-    if get_system_traits(spec.name).takes_workload:
-        arguments = {**arguments, "workload": spec.workload_options}
+    supplied = get_system_traits(spec.name).get_factory_arguments(spec)
+    arguments = _factory_arguments(factory, options, supplied)
     with _factory_errors(spec.name):
-        system: System = factory(nodes=spec.nodes, **arguments)
+        system: System = factory(**supplied, **arguments)
     if is_import_path(spec.name) and (problem := next(_contract_violations(system), None)):
         raise _plugin_error(spec.name, problem)
     if has_bug:

@@ -29,7 +29,6 @@ from weaklink.harness.runner.building.system_config import locate_errors, log_ru
 from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, try_build
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_representative_nodes
-from weaklink.systems import get_system_traits
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -157,9 +156,9 @@ class PlanBuilder:
     def _build_faults(self, system: System | None) -> None:
         """Construct and validate the plan's faults. `system` is None if it could not be built."""
         plan = self.plan
-        if system is None and get_system_traits(plan.system.name).discovers_nodes:
-            return  # The names of its services are unknown, so every target would seem wrong.
         services = self._resolved.services
+        if services is None:
+            return  # The names of its services are unknown, so every target would seem wrong.
         for index, (fault, name) in enumerate(
             zip(plan.nemesis, list_package_names(plan), strict=True)
         ):

@@ -131,14 +131,15 @@ class ResolvedPlan:
         return select_driver(self.plan.driver, self.system)
 
     @property
-    def services(self) -> Mapping[str, Sequence[NodeId]]:
-        """The nodes of each service. An invalid system has placeholders, to validate faults."""
+    def services(self) -> Mapping[str, Sequence[NodeId]] | None:
+        """The nodes of each service.
+
+        An invalid system has placeholders, to validate faults, or None if its services are unknown.
+        """
         if self.unbound_system:
             return self.unbound_system.services
-        services = self._effective.options.get("services")
-        if self.traits.has_services and isinstance(services, Mapping):
-            return {name: [f"{name}1"] for name in services}
-        return {}
+        names = self.traits.list_declared_services(self._effective.options)
+        return None if names is None else {name: [f"{name}1"] for name in names}
 
     @cached_property
     def settings(self) -> Mapping[str, SettingValue]:

@@ -87,7 +87,7 @@ def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
             continue
         struct = options_type(factory)
         assert struct is not None and issubclass(struct, FaultOptions)
-        options = convert_options(struct, expand_services(fault.options, resolved.services))
+        options = convert_options(struct, expand_services(fault.options, resolved.services or {}))
         default_duration = factory(options).default_duration
         for line in describer.describe(options, default_duration):
             yield f"  {line}"

@@ -76,7 +76,7 @@ def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
         system_name(plan),
         driver or guess_driver_kind(plan),
         bugs_in_plan(plan),
-        get_system_traits(plan.system.name).size_description,
+        get_system_traits(plan.system.name).describe_size(plan.nodes),
     )
 
 

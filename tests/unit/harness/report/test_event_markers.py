@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op, observation
@@ -30,6 +29,7 @@ from weaklink.harness.report.plots.swimlanes import (
     list_observations,
 )
 from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.runner.plans.plan_info import describe_system
 
 
 def make_call(process: int, start: int, end: int, session: str) -> Call:
@@ -57,7 +57,7 @@ def test_marker_label_describes_the_event() -> None:
 
 
 def list_facts(plan: Plan, *events: Op) -> dict[str, str]:
-    system = SystemInfo(plan.system.name, DriverKind.SIM)
+    system = describe_system(plan, DriverKind.SIM)
     run = ReportedRun(Path(), plan, History(list(events)), {}, {}, system, duration_s=0, command="")
     return dict(_list_run_facts(run))
 
