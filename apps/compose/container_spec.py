@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.external_system import SupportsOwnHosts
+from weaklink.harness.contracts.external_system import NodeAddress, SupportsOwnHosts
 from weaklink.harness.history.node_state import NodeId
 
 FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
@@ -75,6 +75,12 @@ class RestartLimits(Struct, frozen=True, kw_only=True):
         """Return whether a node that has been restarted `restarts` times is restarted again."""
         is_finished = self.only_on_failure and exit_status == 0
         return not (is_finished or 0 < self.max_restarts <= restarts)
+
+
+class ContainerAddress(NodeAddress, frozen=True, kw_only=True):
+    """The address of a container. `exec_prefix` makes the command that follows it run inside."""
+
+    exec_prefix: tuple[str, ...]
 
 
 class ContainerSpec(Struct, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from weaklink.apps.compose.commands import ServiceCommand, make_command_error, p
 from weaklink.apps.compose.container_spec import (
     COMMAND_CONTAINER,
     CONTAINER_TRUST_DIRECTORY,
+    ContainerAddress,
     ContainerProject,
     ContainerSpec,
     NetworkIdentity,
@@ -55,7 +56,7 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.client.request_rendering import check_placeholders, render_text
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.requests import CommandArgv, ServiceRequest
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -85,7 +86,11 @@ from weaklink.harness.runner.building.external_validation import SupportsDriverC
 from weaklink.harness.runner.building.fault_kinds import iter_known_faults
 from weaklink.systems.databases.database_options import EtcdOptions
 from weaklink.systems.services.group import ServiceGroup
-from weaklink.systems.services.placeholders import empty_placeholders
+from weaklink.systems.services.placeholders import (
+    PlaceholderValues,
+    empty_placeholders,
+    render_argv,
+)
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOptions
 from weaklink.systems.services.service_options import OneshotRequest
@@ -129,6 +134,14 @@ class ContainerProgram(ProgramSystem):
         """Have a database write the data that it keeps in memory to its files."""
         if CLIENT_PORT in node.ports:
             await flush_server(node_url(self, node), node)
+
+    def _render_command(
+        self, node: NodeAddress, template: CommandArgv, placeholders: PlaceholderValues
+    ) -> list[str]:
+        """Make the command run in the container, where this machine's paths mean nothing."""
+        if isinstance(node, ContainerAddress):
+            return [*node.exec_prefix, *render_argv(template, placeholders)]
+        return super()._render_command(node, template, placeholders)
 
 
 class EtcdContainers(ContainerProgram):
@@ -235,9 +248,17 @@ class ComposeSystem(ServiceGroup, SupportsContainers, SupportsDriverCheck):
     def resolve_target(
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
     ) -> RequestTarget:
-        """Return the node that should receive `request`. For a database, it is the first."""
+        """Return the node that should receive `request`. For a database, it is the first.
+
+        If the node is a container, commands run inside it.
+        """
         is_database = self._is_database(request.service)
-        return super().resolve_target(request, addresses, 0 if is_database else node_index)
+        target = super().resolve_target(request, addresses, 0 if is_database else node_index)
+        if not isinstance(target.node, ContainerAddress):
+            return target
+        prefix = target.node.exec_prefix
+        capture = target.capture_command
+        return replace(target, capture_command=lambda command: capture([*prefix, *command]))
 
     def list_http_programs(self) -> list[str]:
         """Omit the databases, except one that the clients are assigned to."""

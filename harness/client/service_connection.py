@@ -63,10 +63,10 @@ def is_served_redis_error(code: str, message: str) -> bool:
 
 
 async def run_on_target(target: RequestTarget, command: Sequence[Any]) -> CommandResult:
-    """Run a command in the directory and environment of `target`, or in its container."""
+    """Run a command in the directory and environment of `target`."""
     arguments = [str(arg) for arg in command]
     trace_request(shlex.join(arguments))
-    result = await target.capture_command([*target.node.exec_prefix, *arguments])
+    result = await target.capture_command(arguments)
     trace_response(f"exit status {result.exit_status}", result.stdout, result.stderr)
     return result
 

@@ -85,7 +85,6 @@ class NodeAddress(Struct, frozen=True):
         advertised_address: The address that the node is given, if that is not `address`.
             HTTP clients send it in the Host header, because a server may reject any other.
         directory: The node's own directory on its host. It is set in the arguments of `launch`.
-        exec_prefix: If the node is a container, the arguments that make a command run inside it.
         uses_https: The node's `NodeSettings.uses_https`.
         public_address: The address at which the controller reaches an SSH host, which differs
             from `address` behind NAT. It is set in the arguments of `launch`.
@@ -98,7 +97,6 @@ class NodeAddress(Struct, frozen=True):
     ports: Mapping[str, int]
     advertised_address: str = ""
     directory: str = ""
-    exec_prefix: tuple[str, ...] = ()
     uses_https: bool = False
     public_address: str = ""
     upload_directory: str = ""

@@ -498,10 +498,15 @@ class ProgramSystem(ExternalSystem):
     async def _run_command(
         self, node: NodeAddress, template: CommandArgv, placeholders: PlaceholderValues
     ) -> str:
-        resolved = template if self._cwd or node.exec_prefix else resolve_file_paths(template)
-        command = render_argv(resolved, placeholders)
-        environment = self._node_environments[node.name]
-        return await run_local_command([*node.exec_prefix, *command], self._cwd, environment)
+        command = self._render_command(node, template, placeholders)
+        return await run_local_command(command, self._cwd, self._node_environments[node.name])
+
+    def _render_command(
+        self, node: NodeAddress, template: CommandArgv, placeholders: PlaceholderValues
+    ) -> list[str]:
+        """Return the command line that the controller runs to probe or set up `node`."""
+        resolved = template if self._cwd else resolve_file_paths(template)
+        return render_argv(resolved, placeholders)
 
     async def role(self, node: NodeAddress) -> Role | None:
         """Query the node for its role, or return None if the plan has no `role` section."""

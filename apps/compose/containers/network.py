@@ -23,6 +23,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.compose.container_spec import ContainerAddress
 from weaklink.apps.compose.containers import helper_main, nft_rules
 from weaklink.apps.compose.containers.engine import run_in_thread
 from weaklink.apps.compose.containers.helper_server import HelperServer
@@ -196,11 +197,11 @@ class ContainerNetwork(ApplicationNetwork):
             name: self._create_relay(source, node, port)[1]
             for name, port in self._hosts.model.ports[node].items()
         }
-        is_container = node in self._hosts.model.containers
-        prefix = self._hosts.project.get_exec_prefix(node) if is_container else ()
-        return NodeAddress(
-            node, LOOPBACK, ports, exec_prefix=prefix, uses_https=self._uses_https(node)
-        )
+        uses_https = self._uses_https(node)
+        if node not in self._hosts.model.containers:
+            return NodeAddress(node, LOOPBACK, ports, uses_https=uses_https)
+        prefix = self._hosts.project.get_exec_prefix(node)
+        return ContainerAddress(node, LOOPBACK, ports, uses_https=uses_https, exec_prefix=prefix)
 
     def _list_intercepted(self, source: NodeId) -> list[str]:
         if not self._config.intercepts_requests or source == CLIENTS:

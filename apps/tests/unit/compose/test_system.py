@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from pathlib import Path
 from typing import Any
@@ -12,9 +13,10 @@ import yaml
 from apps.tests.support.compose_files import build_compose_system, require_compose
 from tests.support.options import option_errors
 from weaklink.apps.checkpoints.store import CheckpointError
-from weaklink.apps.compose.container_spec import StartCondition
+from weaklink.apps.compose.container_spec import ContainerAddress, StartCondition
 from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
 from weaklink.apps.compose.system import ComposeSystem
+from weaklink.harness.client.requests import ServiceRequest
 
 FILE = Path("compose.yaml")
 SHOP = {
@@ -217,3 +219,14 @@ def test_data_in_a_tmpfs_prevents_checkpoints() -> None:
     system = build({"api": {"tmpfs": "/tmp"}, "db": {"tmpfs": ["/run/db", "/var/lib/db:size=1g"]}})
     with pytest.raises(CheckpointError, match="db keeps /var/lib/db in a tmpfs"):
         check_memory_mounts(system.container_project)
+
+
+def test_command_of_a_request_runs_in_the_container() -> None:
+    address = ContainerAddress("api1", "127.0.0.1", {}, exec_prefix=("echo", "inside"))
+    request = ServiceRequest(service="api", run=["true"])
+    target = build(SHOP).resolve_target(request, {"api1": address})
+
+    async def capture_output() -> str:
+        return (await target.capture_command(["true"])).stdout
+
+    assert asyncio.run(capture_output()).strip() == "inside true"
