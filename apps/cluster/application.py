@@ -30,9 +30,8 @@ from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.history.node_state import NodeId
 
 FLUSH_TIMEOUT_S = 60.0
-# The runs of a sweep mostly wait, in simulation for minutes, and aim at no role.
+# The runs of a sweep mostly wait, and aim at no role.
 SESSION_ROLE_INTERVAL_S = 3.0
-SIMULATED_SESSION_ROLE_INTERVAL_S = 30.0
 
 
 class ApplicationCluster(InterceptingCluster):
@@ -71,8 +70,6 @@ class ApplicationCluster(InterceptingCluster):
     def _choose_role_interval_s(self) -> float:
         if not self._config.session:
             return super()._choose_role_interval_s()
-        if self._config.hosts == "simulated":
-            return SIMULATED_SESSION_ROLE_INTERVAL_S
         return SESSION_ROLE_INTERVAL_S
 
     def count_crashes(self) -> Counter[NodeId]:

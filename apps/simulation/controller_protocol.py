@@ -15,11 +15,18 @@ from weaklink.harness.contracts.driver import (
     StopCommand,
     WakeCommand,
 )
+from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 
 # The environment variable that passes the user's PYTHONPATH to the controller.
 USER_PYTHONPATH_VAR = "WEAKLINK_PYTHONPATH"
+
+
+class NativeServerSpec(ProcessSpec, frozen=True, kw_only=True):
+    """A native server to attach to the simulation. `init_argv` is that of its `LaunchSpec`."""
+
+    init_argv: tuple[str, ...]
 
 
 class DebuggedPlan(Plan):

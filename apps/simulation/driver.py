@@ -23,6 +23,7 @@ from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.simulation.controller_protocol import (
     USER_PYTHONPATH_VAR,
     DebuggedPlan,
+    NativeServerSpec,
     decode_call,
     encode_commands,
 )
@@ -444,23 +445,23 @@ class _ControllerSession:
 
     # Nodes
 
-    def _start_task(self, host: str, fields: Mapping[str, Any]) -> Any:
-        """Start a process from the fields of a `ProcessSpec`.
+    def _start_task(self, host: str, fields: Mapping[str, Any], is_native_server: bool) -> Any:
+        """Start a process from the fields of a `ProcessSpec` or a `NativeServerSpec`.
 
         Returns:
             The simulated PID, or `("error", pickled_exception)`.
         """
-        task = ProcessSpec(**fields)
+        task = NativeServerSpec(**fields) if is_native_server else ProcessSpec(**fields)
         view = self._simulator.view
         node_dir = view.to_real_path(task.directory)
         if task.name in self._simulator.hosts:
             self._simulator.hosts[task.name].node_dir = node_dir
         environment = guest_environment(task.environment)
-        process_class = NativeServer if task.is_native_server else GuestProcess
-        if not task.is_native_server:
+        process_class = NativeServer if is_native_server else GuestProcess
+        if not is_native_server:
             self._initial_files.setdefault(Path(node_dir), {*HARNESS_FILES, *os.listdir(node_dir)})
         try:
-            if task.is_native_server:
+            if isinstance(task, NativeServerSpec):
                 check_namespaces(task.name)
                 if task.init_argv:
                     self._simulator.initialize_data(task.name, task.init_argv, environment)

@@ -37,7 +37,7 @@ class SqliteFinder:
     Args:
         roots: The directories or files to search.
         excluded: Directories below them to skip.
-        uses_timestamps: As `HostCapabilities.exposes_file_metadata`.
+        uses_timestamps: Whether the files' timestamps may be used to detect changes.
     """
 
     def __init__(

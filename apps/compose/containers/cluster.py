@@ -21,6 +21,7 @@ from weaklink.apps.compose.containers import helper_main
 from weaklink.apps.compose.containers.ca_bundles import extend_bundles
 from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
 from weaklink.apps.compose.containers.engine import run_in_thread
+from weaklink.apps.compose.containers.fabric import ContainerFabric
 from weaklink.apps.compose.containers.hosts import ContainerHosts
 from weaklink.apps.compose.containers.network import ContainerNetwork
 from weaklink.apps.compose.containers.outside_calls import OutsideCall, OutsideCallMonitor
@@ -42,10 +43,12 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
 )
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.backend_selection import select_link_fabric
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 
 # How programs report ENOSPC. The kernel does not count the writes that a full disk rejects.
@@ -84,6 +87,12 @@ class ContainerCluster(ApplicationCluster):
 
     def _create_network(self) -> ContainerNetwork:
         return ContainerNetwork(self._config, self.hosts, self._nodes)
+
+    async def _create_fabric(self) -> NetworkFabric:
+        """Provide only for link faults, because `ContainerNetwork` has its own relays."""
+        return await select_link_fabric(
+            self._config, self.hosts, self._options, self.secret, self.failed, ContainerFabric
+        )
 
     async def open(self) -> None:
         """Create the project's containers, and start them."""

@@ -26,7 +26,6 @@ from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
     ControlPipe,
     Host,
-    HostCapabilities,
     LocalCallMixin,
     ProcessHandle,
     ProcessSpec,
@@ -126,9 +125,7 @@ class ContainerHosts:
     """
 
     kind = "containers"
-    capabilities = HostCapabilities(
-        shares_kernel=True, has_own_relays=True, no_netem_reason="containers do not use netem"
-    )
+    shares_kernel = True
 
     def __init__(
         self, model: ContainerProject, directory: Path, reaper: RunReaper, *, fills_disks: bool

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.cluster.launcher import ApplicationLauncher
 from weaklink.apps.simulation.backend.disks import (
     FileSizeScanner,
     SimulatedProgramDisks,
@@ -15,14 +17,43 @@ from weaklink.apps.simulation.backend.disks import (
 )
 from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.apps.simulation.backend.network import SimulatedFabric, SimulatedNetwork
+from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.external_system import LaunchSpec, SimulationSupport
 from weaklink.harness.contracts.nemesis import ActionResult
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.faketime import ExternalClocks
+from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.drivers.live.trigger_poller import poll_triggers
 from weaklink.harness.history.node_state import NodeId
 
 TRIGGER_POLL_INTERVAL_S = 0.05  # A scan takes no simulated time.
+ROLE_INTERVAL_S = 1.0  # Frequent queries would dominate the cost of a run.
+SESSION_ROLE_INTERVAL_S = 30.0  # The runs of a sweep wait for minutes, and aim at no role.
+
+
+class SimulatedClocks(ExternalClocks):
+    """The clocks of programs that get their time from the simulator."""
+
+    async def prepare_environment(
+        self, member: ClusterMember, programs: Sequence[str]
+    ) -> dict[str, str]:
+        """Return no variables, because clock faults need no additional library."""
+        return {}
+
+
+class SimulatedLauncher(ApplicationLauncher):
+    """A launcher that tells the simulator which programs are native servers."""
+
+    def _describe_process(
+        self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str], directory: str
+    ) -> ProcessSpec:
+        process = super()._describe_process(member, spec, prefix, directory)
+        service = self._system.service_of(member.name)
+        if service.capabilities.simulation is SimulationSupport.NATIVE_SERVER:
+            return NativeServerSpec(**asdict(process), init_argv=spec.init_argv)
+        return process
 
 
 class SimulatedProcessCluster(ApplicationCluster):
@@ -30,6 +61,8 @@ class SimulatedProcessCluster(ApplicationCluster):
 
     hosts: SimulatedHosts
     is_sandboxed = True
+    _clocks_class = SimulatedClocks
+    _launcher_class = SimulatedLauncher
     _disks_class = SimulatedProgramDisks
     _working_directories_class = SimulatedWorkingDirectories
 
@@ -41,6 +74,9 @@ class SimulatedProcessCluster(ApplicationCluster):
 
     async def _create_fabric(self) -> SimulatedFabric:
         return SimulatedFabric()
+
+    def _choose_role_interval_s(self) -> float:
+        return SESSION_ROLE_INTERVAL_S if self._config.session else ROLE_INTERVAL_S
 
     def _watch_node(self, member: ClusterMember) -> None:
         """Have the simulator stop a node at each trigger, or poll the node if it cannot."""

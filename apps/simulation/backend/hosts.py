@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
@@ -33,7 +34,6 @@ from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
     ControlPipe,
     Host,
-    HostCapabilities,
     LocalCallMixin,
     ProcessSpec,
 )
@@ -77,9 +77,9 @@ class SimulatedHost(LocalCallMixin):
         assert pipe is None and spec.argv, "only external programs can run on a simulated host"
         await self.call(host_files.make_directory, spec.directory)
         log_command(f"simulated {self.name}", spec.argv)
-        return SimulatedProcessHandle(
-            self.name, call_simulator("start", self.name, msgspec.structs.asdict(spec))
-        )
+        is_native_server = isinstance(spec, NativeServerSpec)
+        pid = call_simulator("start", self.name, msgspec.structs.asdict(spec), is_native_server)
+        return SimulatedProcessHandle(self.name, pid)
 
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
@@ -123,10 +123,7 @@ class SimulatedHosts:
     """A host group with one simulated machine per node, and one for the clients."""
 
     kind = "simulated"
-    capabilities = HostCapabilities(
-        controls_clocks=True,
-        role_poll_interval_s=1.0,  # Frequent queries would dominate the cost of a run.
-    )
+    shares_kernel = False
     token = ""
 
     def __init__(self, names: Sequence[NodeId], directory: Path) -> None:

@@ -22,7 +22,6 @@ from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
     ShapingSupport,
     nft_unavailable_reason,
-    probe_shaping_support,
 )
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
@@ -92,16 +91,28 @@ async def select_fabric(
     Raises:
         InfrastructureError: If the hosts cannot inject the link faults that the plan needs.
     """
+    needs_relays = hosts.kind == "local" or has_connection_faults(config.nemesis)
+    if needs_relays and _can_relay(config.system, options):
+        return _create_relay_fabric(config, hosts)
+    return await select_link_fabric(config, hosts, options, secret, failed, NftablesFabric)
+
+
+async def select_link_fabric(
+    config: DriverConfig,
+    hosts: HostGroup,
+    options: LiveOptions,
+    secret: bytes,
+    failed: asyncio.Future[None],
+    nft_class: type[NftablesFabric],
+) -> NetworkFabric:
+    """Choose a fabric for faults of whole links: `nft_class` if possible, or else a fallback.
+
+    The other arguments and the errors are those of `select_fabric`.
+    """
     names = all_node_ids(config.system)
     is_external = isinstance(config.system, ExternalSystem)
+    can_relay = _can_relay(config.system, options)
     backend = options.network_backend
-    can_relay = (
-        is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
-    )
-    needs_relays = has_connection_faults(config.nemesis) and not hosts.capabilities.has_own_relays
-    if can_relay and (hosts.kind == "local" or needs_relays):
-        return _create_relay_fabric(config, hosts)
-
     if backend == NetworkBackend.AUTO:
         backend = (
             NetworkBackend.PROXY
@@ -114,7 +125,7 @@ async def select_fabric(
         reason = await nft_unavailable_reason(hosts) if effects else ""
         shaping_effects = sorted(effects & LINK_EFFECTS - {CUT, LOSS})
         shaping = (
-            await probe_shaping_support(hosts)
+            await nft_class.probe_shaping_support(hosts)
             if shaping_effects and not reason
             else ShapingSupport()
         )
@@ -133,7 +144,7 @@ async def select_fabric(
         if needs_all_effects and (unsupported := shaping.unsupported_reason(shaping_effects)):
             reason = unsupported + ("" if is_external else ", or `network_backend: proxy`")
         if not reason:
-            return NftablesFabric(
+            return nft_class(
                 names, hosts, options.base_port, match_ports=not is_external, shaping=shaping
             )
 
@@ -147,6 +158,14 @@ async def select_fabric(
                 code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
             )
     return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed)
+
+
+def _can_relay(system: System, options: LiveOptions) -> bool:
+    return (
+        isinstance(system, ExternalSystem)
+        and system.capabilities.supports_relays
+        and options.network_backend != NetworkBackend.NFT
+    )
 
 
 def _create_relay_fabric(config: DriverConfig, hosts: HostGroup) -> NetworkFabric:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Unpack
+
+from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, InfrastructureError
@@ -55,14 +57,14 @@ class ClusterMember:
         """Return whether the node is up and not paused."""
         return self.process is not None and not self.paused
 
-    async def start(
-        self, environment: Mapping[str, str], pipe: ControlPipe | None = None, **task_fields: Any
-    ) -> ProcessHandle:
+    def describe_process(self) -> ProcessSpec:
+        """Return a spec with the node's name, directory and log, but without a command."""
+        return ProcessSpec(name=self.name, directory=self.directory, log_path=self.log_path)
+
+    async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> ProcessHandle:
         """Start a new process for the node, and increment its incarnation number.
 
-        `task_fields` are additional fields of the `ProcessSpec`. `environment` holds the process's
-        environment variables. If `pipe` is given, the process gets a control channel to the
-        controller.
+        If `pipe` is given, the process gets a control channel to the controller.
 
         Raises:
             InfrastructureError: If the host cannot start the process.
@@ -72,17 +74,10 @@ class ClusterMember:
         self._log_start = self._inspected_log_size
         self.killed = self.paused = self.out_of_space = self.write_rejected = False
         variables = {
-            **environment,
+            **spec.environment,
             **antithesis_assertions.assertion_output_env(self.log_directory, self.incarnation),
         }
-        task = ProcessSpec(
-            name=self.name,
-            directory=self.directory,
-            log_path=self.log_path,
-            environment=variables,
-            **task_fields,
-        )
-        self.process = await self.host.start(task, pipe)
+        self.process = await self.host.start(replace(spec, environment=variables), pipe)
         return self.process
 
     def attach(self, process: ProcessHandle) -> None:

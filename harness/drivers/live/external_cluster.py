@@ -94,6 +94,7 @@ FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
 CRASH_LOOP_TIMEOUT_S = 60.0  # How long to watch nodes that keep exiting at the end of a run.
 CRASH_LOOP_POLL_INTERVAL_S = 0.25
+ROLE_INTERVAL_S = 0.25  # The time between two queries for a node's role.
 
 RESTART_HINT = "If a service manager restarts it in production, set `restart: always`"
 RELAY_WARNING = (
@@ -110,6 +111,7 @@ class ExternalCluster(LiveCluster):
     the classes of the parts below.
     """
 
+    _clocks_class = ExternalClocks
     _disks_class = ExternalDisks
     _working_directories_class = WorkingDirectories
     _launcher_class = ExternalLauncher
@@ -123,7 +125,7 @@ class ExternalCluster(LiveCluster):
         assert isinstance(system, ExternalSystem)
         self.system = system
         self.network = self._create_network()
-        self._clocks = ExternalClocks(config.nemesis, self.hosts.capabilities)
+        self._clocks = self._clocks_class(config.nemesis)
         self._disks = self._disks_class(config.nemesis, options.disk_backend)
         self._adapter_failures = AdapterFailures()
         self._launcher = self._launcher_class(
@@ -188,7 +190,7 @@ class ExternalCluster(LiveCluster):
         self.network.share_ports()
 
     def _choose_role_interval_s(self) -> float:
-        return self.hosts.capabilities.role_poll_interval_s
+        return ROLE_INTERVAL_S
 
     def _start_monitoring_nodes(self) -> None:
         """Start to poll each node's role, and to watch for crash loops."""

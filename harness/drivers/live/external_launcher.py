@@ -15,12 +15,7 @@ from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    LaunchSpec,
-    NodeAddress,
-    SimulationSupport,
-)
+from weaklink.harness.contracts.external_system import ExternalSystem, LaunchSpec, NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DISK_FULL
 from weaklink.harness.drivers.live import clock_disk_faults, host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
@@ -142,20 +137,23 @@ class ExternalLauncher:
         command_line = shlex.join(map(redact, spec.argv))
         await call(host_files.write_inside, member.log_directory, "command", command_line.encode())
 
-        as_nobody = service.node_settings.run_as_non_root
         if spec.setup_commands and await self._needs_setup(member):
             await self._run_setup(member, spec, prefix, directory)
         if service.node_settings.ready_log_pattern:
             member.ready_log_offset = len(await call(host_files.read_file, member.log_path))
 
-        argv = (*prefix, *(RUN_AS_NOBODY_PREFIX if as_nobody else ()), *spec.argv)
-        is_native_server = service.capabilities.simulation is SimulationSupport.NATIVE_SERVER
-        return await member.start(
-            spec.environment,
-            argv=argv,
+        return await member.start(self._describe_process(member, spec, prefix, directory))
+
+    def _describe_process(
+        self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str], directory: str
+    ) -> ProcessSpec:
+        """Describe the process that runs the command of `spec` in `directory`."""
+        as_nobody = self._system.service_of(member.name).node_settings.run_as_non_root
+        return replace(
+            member.describe_process(),
+            argv=(*prefix, *(RUN_AS_NOBODY_PREFIX if as_nobody else ()), *spec.argv),
+            environment=spec.environment,
             cwd=directory,
-            is_native_server=is_native_server,
-            init_argv=spec.init_argv,
             as_nobody=as_nobody,
         )
 

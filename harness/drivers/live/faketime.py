@@ -29,7 +29,6 @@ from weaklink.harness.drivers.live import clock_disk_faults, clocks_and_timers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ClockReading
 from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.drivers.live.hosts.host import HostCapabilities
 from weaklink.harness.drivers.live.native_build import ensure_built
 from weaklink.harness.drivers.live.shared_int_array import map_slots, read_slots
 
@@ -47,13 +46,10 @@ _GO_BUILDINFO_MAGIC = b"\xff Go buildinf:"
 
 
 class ExternalClocks:
-    """Injects clock faults into the external programs of one run.
+    """Injects clock faults into the external programs of one run."""
 
-    They do not if `capabilities` says that the hosts control their clocks.
-    """
-
-    def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:
-        self._needs_preload = has_clock_faults(nemesis) and not capabilities.controls_clocks
+    def __init__(self, nemesis: Nemesis) -> None:
+        self._needs_preload = has_clock_faults(nemesis)
         self._unsupported_reasons: dict[str, str] = {}  # By node.
 
     async def prepare_environment(

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import HOUR, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -247,7 +248,7 @@ class StateMachineLauncher:
     async def launch(self, member: ClusterMember) -> ProcessHandle:
         """Start a node's process, with a control channel to the controller."""
         pipe = ControlPipe(control_channel.FromNode, partial(self._on_message, member))
-        return await member.start({}, pipe, module=NODE_MAIN)
+        return await member.start(replace(member.describe_process(), module=NODE_MAIN), pipe)
 
     async def configure(self, member: ClusterMember) -> None:
         """Send a new node its configuration, and connect it to the network once it listens."""

@@ -16,6 +16,7 @@ from random import Random
 from typing import NamedTuple
 
 from msgspec import json
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -281,9 +282,13 @@ class StdioLauncher:
         stdout = os.fdopen(stdout_fd, "rb", 0)
         stdin = os.fdopen(stdin_fd, "wb", 0)
         try:
-            running = await member.start(
-                environment, argv=self._command, stdio=(child_stdin, child_stdout)
+            spec = replace(
+                member.describe_process(),
+                environment=environment,
+                argv=self._command,
+                stdio=(child_stdin, child_stdout),
             )
+            running = await member.start(spec)
         except BaseException:
             stdout.close()
             stdin.close()

@@ -18,10 +18,9 @@ from tests.support.builders.programs import make_program
 from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
-from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
-from weaklink.harness.drivers.live.network.nftables_fabric import ShapingSupport
+from weaklink.harness.drivers.live.network.nftables_fabric import NftablesFabric, ShapingSupport
 from weaklink.harness.drivers.live.network.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 
@@ -298,7 +297,7 @@ def test_partition_at_shared_address_blocks_only_partitioned_peers(
     async def report_no_shaping(hosts: object) -> ShapingSupport:
         return ShapingSupport("this kernel has no netem", "this kernel has no NFQUEUE")
 
-    monkeypatch.setattr(backend_selection, "probe_shaping_support", report_no_shaping)
+    monkeypatch.setattr(NftablesFabric, "probe_shaping_support", report_no_shaping)
     program = {
         "files": {"connects.py": CONNECT_PROBE_SOURCE},
         "command": [sys.executable, "connects.py", "{address}:{client}", "{each_peer}"],

@@ -46,8 +46,6 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
             input, and output to the log.
         inherits_capabilities: Whether the process inherits the controller's capabilities, which a
             helper needs to mount a file system or to bind a packet queue.
-        is_native_server: Whether the process is a native server attached to a simulation.
-        init_argv: For a native server, `LaunchSpec.init_argv`.
         as_nobody: Whether the process drops root, which requires a user namespace.
     """
 
@@ -60,8 +58,6 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
     cwd: str = ""
     stdio: tuple[int, int] | None = None
     inherits_capabilities: bool = False
-    is_native_server: bool = False
-    init_argv: tuple[str, ...] = ()
     as_nobody: bool = False
 
 
@@ -248,38 +244,19 @@ def get_public_address(host: Host) -> str:
     return host.public_address if isinstance(host, RemoteHost) else host.address
 
 
-class HostCapabilities(Struct, frozen=True, kw_only=True):
-    """What the hosts of a run provide, and how the controller should poll their nodes.
-
-    Attributes:
-        controls_clocks: Whether the hosts can change a program's clock without a preloaded library.
-        shares_kernel: Whether all hosts are known to have the same kernel.
-        has_own_relays: Whether a host may relay its node's connections over its loopback
-            interface. The fabric then needs no relays.
-        no_netem_reason: Why netem must not be used on the hosts, or "".
-        role_poll_interval_s: The time between two queries for a node's role.
-    """
-
-    controls_clocks: bool = False
-    shares_kernel: bool = False
-    has_own_relays: bool = False
-    no_netem_reason: str = ""
-    role_poll_interval_s: float = 0.25
-
-
 class HostGroup(Protocol):
     """All hosts of a run.
 
     Attributes:
         kind: "local", "namespaces", "ssh", or a name that another back end chooses.
-        capabilities: What the hosts provide.
+        shares_kernel: Whether all hosts are known to have the same kernel.
         token: A short run ID, used in the names of resources that the run creates on hosts.
         controller_host: The controller's host. Nodes reach the controller at its address.
         by_node: The host of each node and manager.
     """
 
     kind: str
-    capabilities: HostCapabilities
+    shares_kernel: bool
     token: str
     controller_host: Host
     by_node: Mapping[NodeId, Host]
@@ -305,4 +282,4 @@ def distinct_hosts(hosts: HostGroup) -> list[Host]:
 def one_host_per_kernel(hosts: HostGroup) -> list[Host]:
     """Return the hosts on which a kernel feature must be probed."""
     distinct = distinct_hosts(hosts)
-    return distinct[:1] if hosts.capabilities.shares_kernel else distinct
+    return distinct[:1] if hosts.shares_kernel else distinct

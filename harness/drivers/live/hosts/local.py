@@ -47,7 +47,6 @@ from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
     ControlPipe,
     Host,
-    HostCapabilities,
     LocalCallMixin,
     ProcessSpec,
 )
@@ -285,7 +284,7 @@ class LocalHosts:
     """
 
     kind = "local"
-    capabilities = HostCapabilities()
+    shares_kernel = False
 
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, fallback_reason: str = ""

@@ -23,7 +23,7 @@ from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
-from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
+from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.history.node_state import NodeId
@@ -88,7 +88,7 @@ class NamespaceHosts:
     """
 
     kind = "namespaces"
-    capabilities = HostCapabilities(shares_kernel=True)
+    shares_kernel = True
 
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, subnet: str

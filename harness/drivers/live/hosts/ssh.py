@@ -21,13 +21,7 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts import agent_protocol, code_archive, ssh_upload
 from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, SshChannelTransport
-from weaklink.harness.drivers.live.hosts.host import (
-    CommandResult,
-    ControlPipe,
-    Host,
-    HostCapabilities,
-    ProcessSpec,
-)
+from weaklink.harness.drivers.live.hosts.host import CommandResult, ControlPipe, Host, ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import (
     RUN_TOKEN_VARIABLE,
     LocalHost,
@@ -447,7 +441,7 @@ class SshHosts:
     """
 
     kind = "ssh"
-    capabilities = HostCapabilities()
+    shares_kernel = False
 
     def __init__(
         self,

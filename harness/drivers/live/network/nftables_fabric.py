@@ -69,8 +69,6 @@ async def nft_unavailable_reason(hosts: HostGroup) -> str:
 
 async def netem_unavailable_reason(hosts: HostGroup) -> str:
     """Return why netem is unusable on these hosts and how to fix that, or "" if it works."""
-    if hosts.capabilities.no_netem_reason:
-        return hosts.capabilities.no_netem_reason
     for host in one_host_per_kernel(hosts):
         try:
             result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
@@ -110,13 +108,6 @@ class ShapingSupport(Struct, frozen=True):
         return ""
 
 
-async def probe_shaping_support(hosts: HostGroup) -> ShapingSupport:
-    """Check whether the hosts have netem, and if not, whether they have NFQUEUE."""
-    if no_netem_reason := await netem_unavailable_reason(hosts):
-        return ShapingSupport(no_netem_reason, await nfqueue_unavailable_reason(hosts))
-    return ShapingSupport()
-
-
 class NftablesFabric(NetworkFabric, StateMachineRouting):
     """A fabric that injects link faults with nftables, and netem or NFQUEUE, on the nodes' hosts.
 
@@ -152,6 +143,13 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         self._hosts_with_table: set[int] = set()
         self._attached_nodes: set[NodeId] = set()
         self._last_fault_id = 0
+
+    @staticmethod
+    async def probe_shaping_support(hosts: HostGroup) -> ShapingSupport:
+        """Check whether the hosts have netem, and if not, whether they have NFQUEUE."""
+        if no_netem_reason := await netem_unavailable_reason(hosts):
+            return ShapingSupport(no_netem_reason, await nfqueue_unavailable_reason(hosts))
+        return ShapingSupport()
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
         """Return the fixed ports on which a node must listen for peers and for clients."""
@@ -257,8 +255,6 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
             address,
             port,
             host.protected_port if is_client_link else 0,
-            # A host's relay passes data on with the peer's address, so it would match twice.
-            skips_loopback=self._hosts.capabilities.has_own_relays and not is_client_link,
         )
 
     async def _add_rules(
