@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.intercept.steps import DISK, StepEvent
+from weaklink.apps.services.building.workload_builder import ApplicationWorkloadBuilder
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.base.errors import UserError, WeaklinkError
@@ -45,7 +46,9 @@ class ApplicationFuzzSupport(FuzzSupport):
         return samplers, gaps
 
     def is_optional(self, plan: Plan, operation: str) -> bool:
-        declared = build_plan(plan).workload_builder.describe_operations([operation]).get(operation)
+        builder = build_plan(plan).workload_builder
+        assert isinstance(builder, ApplicationWorkloadBuilder)
+        declared = builder.describe_operations([operation]).get(operation)
         return declared is None or declared.min_ok_ops == 0
 
 

@@ -6,9 +6,9 @@ A built-in workload has its own checkers, to which `ThresholdChecker` applies th
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.run.thresholds import suggest_lower_thresholds
@@ -16,7 +16,7 @@ from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize, truncate_end
+from weaklink.harness.history.formatting import pluralize, truncate_end
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F
@@ -31,23 +31,6 @@ MAX_ERRORS_SHOWN = 3
 MAX_ERROR_DETAIL_CHARS = 60
 
 
-class DeclaredOperation(Struct, frozen=True):
-    """What a plan says about one of its operations.
-
-    Attributes:
-        min_ok_ops: How often it must succeed. None means as often as the plan's thresholds say.
-        dependencies: The operations that must succeed before it can be invoked.
-        is_read: Whether it counts towards `thresholds.reads_per_node`. If no operation is a read,
-            all of them count.
-        expectation_count: How many of its requests have `expect`.
-    """
-
-    min_ok_ops: int | None = None
-    dependencies: frozenset[str] = frozenset()
-    is_read: bool = False
-    expectation_count: int = 0
-
-
 class EvidenceChecker:
     """Gives the verdict unknown if a workload that defines no checkers proved too little.
 
@@ -55,9 +38,11 @@ class EvidenceChecker:
     apply, because a correct application may sell out, or stop while its only database is down.
 
     Args:
-        operations: The workload's operations, by name.
+        operations: The names of the workload's operations.
         thresholds: The plan's thresholds. Only those that the plan sets apply.
         nodes: The nodes that clients send requests to.
+        reads: The operations that count towards `thresholds.reads_per_node`. If there are none,
+            all operations count.
         has_checks: Whether the plan has a property, or names any other check.
     """
 
@@ -65,24 +50,23 @@ class EvidenceChecker:
 
     def __init__(
         self,
-        operations: Mapping[str, DeclaredOperation],
+        operations: Sequence[str],
         thresholds: Thresholds,
         nodes: Sequence[NodeId],
         *,
+        reads: Collection[str],
         has_checks: bool,
     ) -> None:
         self._operations = operations
         self._thresholds = thresholds
         self._nodes = nodes
+        self._reads = reads
         self._has_checks = has_checks
 
     def required_successes(self) -> dict[str, int]:
         """Return how often each operation must succeed."""
-        default = 1 if self._thresholds.min_ok_ops is UNSET else self._thresholds.min_ok_ops
-        return {
-            name: default if operation.min_ok_ops is None else operation.min_ok_ops
-            for name, operation in self._operations.items()
-        }
+        minimum = 1 if self._thresholds.min_ok_ops is UNSET else self._thresholds.min_ok_ops
+        return dict.fromkeys(self._operations, minimum)
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the run did enough successful work for its verdict to be meaningful.
@@ -112,15 +96,13 @@ class EvidenceChecker:
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         required = self.required_successes()
         for name in sorted(self._operations, key=lambda name: name not in calls):
-            operation = self._operations[name]
             minimum = required[name]
             if succeeded[name] >= minimum:
                 continue
             if succeeded[name]:
-                owner = "`thresholds." if operation.min_ok_ops is None else "its `"
                 yield FindingCode.TOO_FEW_OPERATIONS.finding(
                     f"{pluralize(succeeded[name], f'`{name}` operation')} succeeded, but "
-                    f"{owner}min_ok_ops` requires {minimum:,}",
+                    f"{self._name_threshold(name)} requires {minimum:,}",
                     remedy="Increase --time-limit. If so few are expected, "
                     f"{self._suggest_minimum(name, succeeded[name])}.",
                     operation=name,
@@ -129,10 +111,20 @@ class EvidenceChecker:
             elif name in calls:
                 yield _explain_failures(name, calls[name], self._suggest_minimum(name, 0))
             else:
-                blocked_by = sorted(
-                    other for other in operation.dependencies if not succeeded[other]
-                )
-                yield _explain_never_invoked(name, blocked_by, self._suggest_minimum(name, 0))
+                yield self._explain_never_invoked(name, succeeded)
+
+    def _explain_never_invoked(self, name: str, succeeded: Counter[str]) -> Finding:
+        """Return the finding for an operation, given how often each other one has succeeded."""
+        make_optional = self._suggest_minimum(name, 0)
+        return FindingCode.OPERATION_NEVER_INVOKED.finding(
+            f"`{name}` was never invoked",
+            remedy=f"Increase --time-limit or its `weight`. If it is rare, {make_optional}.",
+            operation=name,
+            blocked_by=[],
+        )
+
+    def _name_threshold(self, name: str) -> str:
+        return "`thresholds.min_ok_ops`"
 
     def _suggest_minimum(self, name: str, count: int) -> str:
         return f"set `min_ok_ops: {count}` on the operation `{name}`"
@@ -142,7 +134,7 @@ class EvidenceChecker:
         minimum = self._thresholds.reads_per_node
         if minimum is UNSET:
             return
-        reads = [name for name, op in self._operations.items() if op.is_read] or self._operations
+        reads = self._reads or self._operations
         served = Counter(
             call.served_by for call in history.calls if call.is_ok and call.invoke.f in reads
         )
@@ -207,23 +199,3 @@ def _quote_error_detail(call: Call) -> str:
     parts = error[1:] if isinstance(error, (list, tuple)) else ()
     detail = " ".join(" ".join(map(str, parts)).split())
     return f" '{truncate_end(detail, MAX_ERROR_DETAIL_CHARS)}'" if detail else ""
-
-
-def _explain_never_invoked(name: str, blocked_by: Collection[str], make_optional: str) -> Finding:
-    """Return the finding for an operation that was never invoked.
-
-    `blocked_by` are the operations that it depends on, and that never succeeded.
-    """
-    if blocked_by:
-        others = join_with_conjunction([f"`{other}`" for other in blocked_by], "and")
-        reason = f", because it needs a value from {others}, which never succeeded"
-        remedy = f"Correct {others}, or {make_optional}."
-    else:
-        reason = ""
-        remedy = f"Increase --time-limit or its `weight`. If it is rare, {make_optional}."
-    return FindingCode.OPERATION_NEVER_INVOKED.finding(
-        f"`{name}` was never invoked{reason}",
-        remedy=remedy,
-        operation=name,
-        blocked_by=list(blocked_by),
-    )

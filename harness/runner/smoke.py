@@ -35,7 +35,7 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
+from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import STANDARD_KIND, PinnedClients, Plan
 from weaklink.harness.runner.building import build
@@ -180,9 +180,10 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
 
     errors = ending.infrastructure_errors
     redacted = list(map(secrets.redact_op, events))
-    steps = list(_list_operations(built, redacted, is_complete=not errors))
+    checker = SMOKE_CHECKERS[plan.kind](built, redacted)
+    steps = checker.list_operations(is_complete=not errors)
     if not errors:
-        steps = SMOKE_CHECKERS[plan.kind](built, redacted).check(steps)
+        steps = checker.check(steps)
         steps += _list_gaps(plan, secrets.redact(ending.gaps))
     steps += [
         SmokeStep("check", "node-crashes", Verdict.INVALID, False, secrets.redact(crash.message))
@@ -259,11 +260,8 @@ def _rank_completion(op: Op) -> _CompletionRank:
     return _CompletionRank.OK_WITH_VALUE
 
 
-def _list_operations(
-    built: BuiltPlan, events: Sequence[Op], *, is_complete: bool
-) -> Iterator[SmokeStep]:
-    """Yield one step for each operation of the workload."""
-    declared = built.workload_builder.describe_operations(built.operation_names)
+def _find_performed_operations(events: Sequence[Op]) -> dict[str, SmokeStep]:
+    """Return one step for each operation that completed, by name."""
     operations: dict[str, SmokeStep] = {}
     ranks: dict[str, _CompletionRank] = {}
     for op, trace in attach_traces(events):
@@ -275,42 +273,35 @@ def _list_operations(
             trace = (*earlier.trace, *trace)
         elif earlier and ranks[op.f] is not _CompletionRank.FAILED and ranks[op.f] >= rank:
             continue  # Show the first of the best successes, or else the last failure.
-        is_optional = op.f in declared and declared[op.f].min_ok_ops == 0
-        is_ok = (op.type == OK and not op.error) or (op.type == FAIL and is_optional)
+        is_ok = op.type == OK and not op.error
         detail = _describe_error(op.error)
         step = SmokeStep("operation", op.f, op.type, is_ok, detail, op.value, trace)
-        if op.f in declared:
-            step = replace(step, dependencies=tuple(sorted(declared[op.f].dependencies)))
         operations.pop(op.f, None)
         operations[op.f] = step
         ranks[op.f] = rank
-    yield from operations.values()
-
-    if not is_complete:
-        if trace := _find_unfinished_trace(events):
-            yield SmokeStep("requests", "before the error", "aborted", False, trace=trace)
-        return
-    for name, operation in declared.items():
-        if name not in operations:
-            needed = " and ".join(f"`{other}`" for other in sorted(operation.dependencies))
-            reason = f"it needs the values of {needed}" if needed else "it was never chosen"
-            is_optional = operation.min_ok_ops == 0
-            yield SmokeStep(
-                "operation",
-                name,
-                "skipped",
-                is_optional,
-                reason,
-                dependencies=tuple(sorted(operation.dependencies)),
-            )
+    return operations
 
 
 class SmokeChecker:
-    """Checks the events of a complete smoke run. Other kinds of plan register subclasses."""
+    """Checks the events of a smoke run. Other kinds of plan register subclasses."""
 
     def __init__(self, built: BuiltPlan, events: Sequence[Op]) -> None:
         self._built = built
         self._events = events
+
+    def list_operations(self, *, is_complete: bool) -> list[SmokeStep]:
+        """Return a step for each operation. An incomplete run ends with its last requests."""
+        performed = _find_performed_operations(self._events)
+        steps = list(performed.values())
+        if is_complete:
+            steps += [
+                SmokeStep("operation", name, "skipped", False, "it was never chosen")
+                for name in self._list_operation_names()
+                if name not in performed
+            ]
+        elif trace := _find_unfinished_trace(self._events):
+            steps.append(SmokeStep("requests", "before the error", "aborted", False, trace=trace))
+        return steps
 
     def check(self, operations: Sequence[SmokeStep]) -> list[SmokeStep]:
         """Return the steps of the operations, followed by one for each violated check."""
@@ -319,6 +310,9 @@ class SmokeChecker:
             if result.verdict == Verdict.INVALID:  # So few operations are often inconclusive.
                 steps.append(convert_check_result("check", name, result))
         return steps
+
+    def _list_operation_names(self) -> Sequence[str]:
+        return self._built.operation_names
 
     def _run_checkers(self, names: Iterable[str]) -> Mapping[str, CheckResult]:
         ops = [event for event in self._events if not _is_smoke_event(event)]

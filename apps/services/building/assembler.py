@@ -83,8 +83,7 @@ class ApplicationAssembler(RunAssembler):
         )
         if not (plan.pinned_clients and has_custom_operations(plan)):
             return policy
-        operations = built.workload_builder.describe_operations(built.operation_names)
-        reads = {name for name, operation in operations.items() if operation.is_read}
+        reads = built.read_names
         return replace(policy, is_read=lambda op: op.f in reads)
 
     def list_initial_events(self, built: BuiltPlan) -> Sequence[Op]:

@@ -10,15 +10,20 @@ from weaklink.apps.plan_sections import (
     has_custom_operations,
     has_user_class,
 )
-from weaklink.apps.services.building.workload_builder import list_properties
+from weaklink.apps.services.building.workload_builder import (
+    get_declared_operations,
+    list_properties,
+)
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
-from weaklink.apps.services.checkers.evidence import PythonEvidenceChecker
+from weaklink.apps.services.checkers.evidence import (
+    ApplicationEvidenceChecker,
+    PythonEvidenceChecker,
+)
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
 from weaklink.apps.services.op_templates import parse_login
 from weaklink.checker.run.attempts import ClientPlacement
-from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.runner.building.checkers import CheckerBuilder, names_any_check
 from weaklink.harness.runner.building.plan_builder import CheckablePlan
@@ -32,9 +37,11 @@ class ApplicationCheckerBuilder(CheckerBuilder):
 
     def _build_evidence_checker(self) -> Checker:
         plan = self._plan
-        checker_class = PythonEvidenceChecker if has_user_class(plan) else EvidenceChecker
+        checker_class = (
+            PythonEvidenceChecker if has_user_class(plan) else ApplicationEvidenceChecker
+        )
         return checker_class(
-            self._describe_operations(),
+            get_declared_operations(self._built),
             plan.thresholds,
             self._built.nodes,
             has_checks=bool(list_properties(self._built)) or names_any_check(plan),
@@ -62,7 +69,7 @@ def _build_assertion_checker(built: CheckablePlan, *, allows_outage: bool) -> Ch
     """Construct the check of the assertions and expectations in the plan's operations."""
     plan = built.plan
     return OperationAssertionChecker(
-        built.workload_builder.describe_operations(built.operation_names),
+        get_declared_operations(built),
         plan.recovery_time,
         has_lasting_faults=has_lasting_faults(plan),
         live_clients=0 if plan.driver.deterministic else plan.concurrency,

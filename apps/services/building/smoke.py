@@ -7,11 +7,16 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.apps.plan_sections import has_custom_operations
-from weaklink.apps.services.building.workload_builder import list_properties
+from weaklink.apps.services.building.workload_builder import (
+    get_declared_operations,
+    list_properties,
+)
+from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.op import FAIL
 from weaklink.harness.runner.smoke import (
     SmokeChecker,
     SmokeStep,
@@ -23,6 +28,15 @@ from weaklink.harness.store.run_result import EVIDENCE_CHECK
 
 class ApplicationSmokeChecker(SmokeChecker):
     """Also shows each property, and the questions that the checkers of a full run would ask."""
+
+    def list_operations(self, *, is_complete: bool) -> list[SmokeStep]:
+        declared = get_declared_operations(self._built)
+        return [
+            _apply_declaration(step, declared[step.name])
+            if step.kind == "operation" and step.name in declared
+            else step
+            for step in super().list_operations(is_complete=is_complete)
+        ]
 
     def check(self, operations: Sequence[SmokeStep]) -> list[SmokeStep]:
         dependencies = {
@@ -36,6 +50,9 @@ class ApplicationSmokeChecker(SmokeChecker):
             else step
             for step in self._list_steps(operations)
         ]
+
+    def _list_operation_names(self) -> Sequence[str]:
+        return list(get_declared_operations(self._built))  # In the order of their definitions.
 
     def _find_evaluated_properties(self) -> dict[str, SmokeStep]:
         steps = {}
@@ -82,3 +99,14 @@ class ApplicationSmokeChecker(SmokeChecker):
         for name, finding in questions:
             if "operation" not in finding.identity:
                 yield convert_check_result("check", name, CheckResult.unknown(finding))
+
+
+def _apply_declaration(step: SmokeStep, operation: DeclaredOperation) -> SmokeStep:
+    """Add an operation's dependencies to its step, and allow an optional one not to succeed."""
+    step = replace(step, dependencies=tuple(sorted(operation.dependencies)))
+    if step.outcome == "skipped" and step.dependencies:
+        needed = " and ".join(f"`{other}`" for other in step.dependencies)
+        step = replace(step, detail=f"it needs the values of {needed}")
+    if step.outcome in (FAIL, "skipped") and operation.min_ok_ops == 0:
+        step = replace(step, is_ok=True)
+    return step

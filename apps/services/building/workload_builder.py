@@ -17,6 +17,7 @@ from weaklink.apps.plan_sections import (
 )
 from weaklink.apps.services.building.properties import build_properties, fill_in_periods
 from weaklink.apps.services.building.python_code import import_python_code
+from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties.python_declarations import (
     PythonDeclarations,
@@ -25,7 +26,6 @@ from weaklink.apps.services.properties.python_declarations import (
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.services.workload.assembly import ApplicationWorkload, select_client_service
 from weaklink.apps.services.workload.generator import build_sampled_workload
-from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, convert_options
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.services import MultiServiceSystem
@@ -112,7 +112,12 @@ class ApplicationWorkloadBuilder(WorkloadBuilder):
     def list_automatic_checks(self) -> Sequence[str]:
         return ["operation-assertions"] if has_custom_operations(self._plan) else []
 
+    def select_reads(self, names: Sequence[str]) -> frozenset[str]:
+        operations = self.describe_operations(names)
+        return frozenset(name for name, operation in operations.items() if operation.is_read)
+
     def describe_operations(self, names: Sequence[str]) -> dict[str, DeclaredOperation]:
+        """Return what the plan says about each of the workload's operations, given their names."""
         workload = self._plan.workload
         if has_user_class(self._plan):
             return {
@@ -122,7 +127,8 @@ class ApplicationWorkloadBuilder(WorkloadBuilder):
                 for operation in self.python.operations
             }
         if workload.name != OPERATIONS:
-            return super().describe_operations(names)
+            reads = super().select_reads(names)
+            return {name: DeclaredOperation(is_read=name in reads) for name in names}
         reads = find_custom_read_ops(workload.options["operations"])
         return {
             name: DeclaredOperation(
@@ -151,6 +157,12 @@ class ApplicationWorkloadBuilder(WorkloadBuilder):
         if not isinstance(system, MultiServiceSystem):
             return None
         return ApplicationWorkload(system, self._plan.workload.options, self._user_code)
+
+
+def get_declared_operations(built: CheckablePlan) -> dict[str, DeclaredOperation]:
+    """Return what the plan of an application says about each of its operations."""
+    assert isinstance(built.workload_builder, ApplicationWorkloadBuilder)
+    return built.workload_builder.describe_operations(built.operation_names)
 
 
 def list_properties(built: CheckablePlan) -> list[Property]:

@@ -11,11 +11,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
 
+from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_remedies import suggest_remedy
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
-from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_windows import (
     LIVE_TIMEOUT_SHARE,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.attempts import ClientPlacement
@@ -23,9 +22,6 @@ from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
-
-if TYPE_CHECKING:
-    from weaklink.checker.run.evidence import DeclaredOperation
 
 
 class CheckerBuilder:
@@ -83,9 +79,10 @@ class CheckerBuilder:
         from weaklink.checker.run.evidence import EvidenceChecker
 
         return EvidenceChecker(
-            self._describe_operations(),
+            self._built.operation_names,
             self._plan.thresholds,
             self._built.nodes,
+            reads=self._built.read_names,
             has_checks=names_any_check(self._plan),
         )
 
@@ -97,8 +94,7 @@ class CheckerBuilder:
         if any(fault.needs.damages_files for fault in self._built.faults):
             from weaklink.checker.run.corruption import CorruptionChecker
 
-            operations = self._describe_operations()
-            reads = {name for name, operation in operations.items() if operation.is_read}
+            reads = self._built.read_names
             checkers["corruption"] = CorruptionChecker(lambda op: is_read(op, reads))
         return checkers
 
@@ -123,9 +119,6 @@ class CheckerBuilder:
                 checkers[short_name(name)] = self._built.custom_checkers[name]
             else:
                 checkers.setdefault(name, import_object(REGISTRY[name])())
-
-    def _describe_operations(self) -> dict[str, DeclaredOperation]:
-        return self._built.workload_builder.describe_operations(self._built.operation_names)
 
 
 def names_any_check(plan: Plan) -> bool:

@@ -57,6 +57,11 @@ class CheckablePlan(Struct, frozen=True):
         """The sorted names of the operations that the workload performs."""
         return tuple(sorted(self.workload.workload_operations or self.workload.required_operations))
 
+    @property
+    def read_names(self) -> frozenset[str]:
+        """The names of the workload's read-only operations."""
+        return self.workload_builder.select_reads(self.operation_names)
+
 
 class BuiltPlan(CheckablePlan, frozen=True):
     """A valid plan with all its components. They have state, so they serve one run only."""

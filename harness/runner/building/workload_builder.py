@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from weaklink import systems, workloads
 from weaklink.harness.base.errors import WeaklinkError
@@ -18,9 +18,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import STANDARD_KIND, Plan
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.system_config import effective_traits
-
-if TYPE_CHECKING:
-    from weaklink.checker.run.evidence import DeclaredOperation
 
 T = TypeVar("T")
 
@@ -77,11 +74,9 @@ class WorkloadBuilder:
         """Return the names of the checks that every workload of this kind gets."""
         return ()
 
-    def describe_operations(self, names: Sequence[str]) -> dict[str, DeclaredOperation]:
-        """Return what the plan says about each of the workload's operations, given their names."""
-        from weaklink.checker.run.evidence import DeclaredOperation
-
-        return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
+    def select_reads(self, names: Sequence[str]) -> frozenset[str]:
+        """Return the read-only operations, given the names of all operations of the workload."""
+        return READ_OPS.intersection(names)
 
     def describe_clients(self) -> str:
         """Return a sentence for `validate --explain`, if `rate` and `concurrency` do not apply."""

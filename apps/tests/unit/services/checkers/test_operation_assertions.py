@@ -11,9 +11,9 @@ import pytest
 from tests.support.builders.histories import build_history, fault_op
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
+from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult
 
