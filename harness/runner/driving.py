@@ -166,9 +166,7 @@ def run_and_record(
     may_have_secrets = secrets or test.capabilities.runs_processes
     recorder = OpRecorder(run_dir, test.online_checker, secrets if may_have_secrets else None)
     log = run_dir.log if run_dir else None
-    interpreter = Interpreter(test.generator, plan.concurrency, recorder, log=log)
-    for event in test.initial_events:
-        interpreter.on_observation(event, 0)
+    interpreter = test.build_interpreter(recorder, log)
 
     try:
         with ExitStack() as stack:

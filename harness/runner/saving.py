@@ -197,9 +197,7 @@ def _prepare_replay(run: FinishedRun) -> Iterator[tuple[DriverConfig, Interprete
     test = build_test(run.plan, run.test.driver_config.hook)
     recorder = OpRecorder(None, test.online_checker, run.secrets or None)
     try:
-        interpreter = Interpreter(test.generator, run.plan.concurrency, recorder)
-        for event in test.initial_events:
-            interpreter.on_observation(event, 0)
+        interpreter = test.build_interpreter(recorder, None)
         with redacting(run.secrets.redact):
             yield test.driver_config, interpreter, recorder.ops
     finally:

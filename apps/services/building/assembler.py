@@ -3,50 +3,41 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
-from functools import partial
-
-from msgspec.structs import replace
+from collections.abc import Callable
 
 from weaklink.apps.cluster.config import ApplicationConfig, extend_config
-from weaklink.apps.intercept.lasting_faults import awaits_late_recovery, has_connection_errors
+from weaklink.apps.intercept.lasting_faults import awaits_late_recovery
 from weaklink.apps.intercept.step_fault import StepNemesis
 from weaklink.apps.plan_sections import (
     ApplicationSection,
     defines_operations_or_properties,
     has_command,
-    has_custom_operations,
     has_user_class,
     tracks_steps,
 )
 from weaklink.apps.services.building.checkers import ApplicationCheckerBuilder
+from weaklink.apps.services.building.generators import ApplicationGeneratorBuilder
 from weaklink.apps.services.building.properties import find_max_polling_time
 from weaklink.apps.services.building.workload_builder import (
     ApplicationWorkloadBuilder,
     get_python_declarations,
     list_properties,
 )
-from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
-from weaklink.apps.services.properties.watch_periods import LIVE_LASTING_FAULT_WATCH
-from weaklink.checker.run.recovery import RecoveryWatcher
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.generator import Generator
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.assembler import RunAssembler
-from weaklink.harness.runner.building.generators import (
-    SERVICE_TIMEOUT,
-    ClientPolicy,
-    WatcherFactory,
-)
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 
 
 class ApplicationAssembler(RunAssembler):
     """Assembles the runs of an application."""
 
+    generator_builder = ApplicationGeneratorBuilder
     checker_builder = ApplicationCheckerBuilder
 
     def build_driver(self, built: BuiltPlan) -> Driver:
@@ -72,23 +63,18 @@ class ApplicationAssembler(RunAssembler):
             ),
         )
 
-    def choose_client_policy(self, built: BuiltPlan) -> ClientPolicy:
-        plan = self._plan
-        policy = ClientPolicy(
-            recovery_timeout=_choose_recovery_timeout(plan),
-            create_watcher=_choose_watcher(plan),
-            awaits_startup=not tracks_steps(plan),  # A step may precede the first response.
-            # Without a fault, nothing excuses the errors of custom operations.
-            outlasts_failures=not has_custom_operations(plan),
-        )
-        if not (plan.pinned_clients and has_custom_operations(plan)):
-            return policy
-        reads = built.read_names
-        return replace(policy, is_read=lambda op: op.f in reads)
-
-    def list_initial_events(self, built: BuiltPlan) -> Sequence[Op]:
-        python = get_python_declarations(built)
-        return [python.to_op()] if python else []
+    def build_interpreter(
+        self,
+        built: BuiltPlan,
+        generator: Generator,
+        record: Callable[[Op], None],
+        log: Callable[[str], None] | None,
+    ) -> Interpreter:
+        interpreter = super().build_interpreter(built, generator, record, log)
+        if python := get_python_declarations(built):
+            # With this event, the saved run can be checked again without the user's code.
+            interpreter.on_observation(python.to_op(), 0)
+        return interpreter
 
     def estimate_extra_time(self) -> Nanos:
         plan = self._plan
@@ -106,24 +92,3 @@ class ApplicationAssembler(RunAssembler):
     def needs_namespaces(self) -> bool:
         # A command is isolated on this machine, wherever the nodes are.
         return has_command(self._plan) or super().needs_namespaces()
-
-
-def _choose_recovery_timeout(plan: Plan) -> Nanos:
-    if not awaits_late_recovery(plan):
-        return SERVICE_TIMEOUT
-    if plan.driver.deterministic:
-        return SERVICE_TIMEOUT + SIMULATED_MAX_DELAY
-    return LIVE_LASTING_FAULT_WATCH
-
-
-def _choose_watcher(plan: Plan) -> WatcherFactory:
-    if not has_custom_operations(plan):
-        return RecoveryWatcher
-    return partial(CustomOperationWatcher, sample=_choose_sample(plan))
-
-
-def _choose_sample(plan: Plan) -> OperationSample:
-    if has_connection_errors(plan):  # A pool may use a broken connection only now and then.
-        return OperationSample.AFTER_LIMIT
-    # The many cases of a sweep must stay short unless something is suspicious.
-    return OperationSample.SUSPECTS if tracks_steps(plan) else OperationSample.FULL

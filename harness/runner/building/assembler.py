@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 
 from weaklink import systems
@@ -11,12 +11,14 @@ from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.generator import Generator
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import parse_triggers
 from weaklink.harness.plan.schema import STANDARD_KIND, Plan
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.checkers import CheckerBuilder
-from weaklink.harness.runner.building.generators import ClientPolicy
+from weaklink.harness.runner.building.generators import GeneratorBuilder
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
 from weaklink.nemesis.package import compose_packages
@@ -26,6 +28,7 @@ from weaklink.nemesis.target import find_representative_nodes
 class RunAssembler:
     """Supplies the parts that `assemble_test` combines. Other kinds of plan register subclasses."""
 
+    generator_builder: type[GeneratorBuilder] = GeneratorBuilder
     checker_builder: type[CheckerBuilder] = CheckerBuilder
 
     def __init__(self, plan: Plan) -> None:
@@ -67,9 +70,15 @@ class RunAssembler:
             may_destroy_data=built.may_destroy_data,
         )
 
-    def choose_client_policy(self, built: BuiltPlan) -> ClientPolicy:
-        """Return how the clients wait for the system."""
-        return ClientPolicy()
+    def build_interpreter(
+        self,
+        built: BuiltPlan,
+        generator: Generator,
+        record: Callable[[Op], None],
+        log: Callable[[str], None] | None,
+    ) -> Interpreter:
+        """Construct the interpreter that executes `generator`, and passes events to `record`."""
+        return Interpreter(generator, self._plan.concurrency, record, log=log)
 
     def build_health_check(
         self, built: BuiltPlan, checkers: Mapping[str, Checker]
@@ -82,10 +91,6 @@ class RunAssembler:
         evidence = checkers.get(EvidenceChecker.name)
         required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
         return OperationHealthCheck(required)
-
-    def list_initial_events(self, built: BuiltPlan) -> Sequence[Op]:
-        """Return what the history must record so that the saved run can be checked again."""
-        return ()
 
     def estimate_extra_time(self) -> Nanos:
         """Return the longest time for which the run may wait after its workload and recovery."""

@@ -13,8 +13,9 @@ fault needs valid options before it is checked against the system and the driver
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
@@ -36,6 +37,9 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
 
+if TYPE_CHECKING:
+    from weaklink.harness.generator.interpreter import Interpreter
+
 
 class RunnableTest(Struct, frozen=True):
     """Everything that one run needs.
@@ -44,23 +48,24 @@ class RunnableTest(Struct, frozen=True):
         driver: Executes the run.
         driver_config: The system, the nemesis and the options, for the driver.
         generator: Emits the operations and faults.
+        build_interpreter: Returns the interpreter of `generator`, given the functions that receive
+            its events and its log messages.
         checkers: Check the history, by name.
         online_checker: Checks during the run and can stop it, if the plan has `stop_on`.
         log_rules: What each node must not log.
         exports: See `Workload.exports`.
         health_check: Aborts the run if its operations never succeed.
-        initial_events: What the history records before the system starts.
     """
 
     driver: Driver
     driver_config: DriverConfig
     generator: Any
+    build_interpreter: Callable[[Callable[[Op], None], Callable[[str], None] | None], Interpreter]
     checkers: Mapping[str, Checker]
     online_checker: OnlineChecker | None = None
     log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
     health_check: OperationHealthCheck | None = None
-    initial_events: Sequence[Op] = ()
 
     @property
     def capabilities(self) -> DriverCapabilities:
@@ -120,7 +125,6 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
     # These are slow to import, and a command that only loads plans does not need them.
     from weaklink.harness.runner.building.assembler import create_assembler
     from weaklink.harness.runner.building.checkers import build_online_checker
-    from weaklink.harness.runner.building.generators import build_generator
 
     built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
     require_plan_libraries(built.plan, built.system)
@@ -132,7 +136,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
     # 2. The generator schedules the operations and faults. An online checker can stop it early.
     online_checker = build_online_checker(built)
-    generator = build_generator(built, online_checker, assembler.choose_client_policy(built))
+    generator = assembler.generator_builder(built, online_checker).build()
 
     # 3. The checkers give the verdicts on the history.
     checkers = assembler.checker_builder(built, reports_state=built.system.reports_state).build()
@@ -141,12 +145,12 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         driver,
         driver_config,
         generator,
+        partial(assembler.build_interpreter, built, generator),
         checkers,
         online_checker,
         log_rules=_log_rules_by_node(built.plan, built.system),
         exports=built.workload.exports,
         health_check=assembler.build_health_check(built, checkers),
-        initial_events=assembler.list_initial_events(built),
     )
 
 

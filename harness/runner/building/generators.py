@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import chain, count
 from typing import Any
-
-from msgspec import Struct
 
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
@@ -30,29 +27,9 @@ from weaklink.nemesis.package import compose_packages
 # How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
 SERVICE_TIMEOUT = 30 * SECOND
 
-WatcherFactory = Callable[[ClientPlacement, Nanos, SampleDepth], RecoveryWatcher]
 
-
-class ClientPolicy(Struct, frozen=True):
-    """How clients wait for the system at the start and at the end of a run.
-
-    Attributes:
-        recovery_timeout: How long they wait for a recovery if the plan has no `recovery_time`.
-        create_watcher: Returns the watcher that decides when they have seen a recovery.
-        awaits_startup: Whether faults may wait until the system has served a request.
-        outlasts_failures: Whether a run without faults continues while its last requests fail.
-        is_read: Returns whether an operation is one for a pinned reader.
-    """
-
-    recovery_timeout: Nanos = SERVICE_TIMEOUT
-    create_watcher: WatcherFactory = RecoveryWatcher
-    awaits_startup: bool = True
-    outlasts_failures: bool = True
-    is_read: Callable[[Op], bool] = is_read
-
-
-def build_generator(built: BuiltPlan, online: OnlineChecker | None, policy: ClientPolicy) -> Any:
-    """Build the generator that schedules all operations and faults of a run.
+class GeneratorBuilder:
+    """Builds the generator that schedules all operations and faults of a run.
 
     Clients and faults run until the time limit. Then all faults are healed, and the final reads
     follow after the recovery time. If the `online` checker finds a violation, the run ends without
@@ -63,79 +40,111 @@ def build_generator(built: BuiltPlan, online: OnlineChecker | None, policy: Clie
     With `max_events`, reaching that limit counts as reaching the time limit, and the final reads
     are abandoned if the system serves none of them.
     """
-    plan = built.plan
-    faults = compose_packages(built.faults)
-    recovery_limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
-    # This timeout is reached only if the system does not recover.
-    timeout = policy.recovery_timeout
-    if plan.recovery_time is not None:
-        timeout = recovery_limit + 2 * MIN_RECOVERY_TIME
 
-    ops, final_reads = _client_generators(plan, built.workload, timeout)
-    max_events = get_max_events(plan, built.system)
-    if max_events and final_reads is not None:
-        final_reads = until_outage(SERVICE_TIMEOUT, is_served, final_reads)
-    final = (
-        [] if final_reads is None else [gen.sleep(plan.final_read_delay), gen.clients(final_reads)]
-    )
+    def __init__(self, built: BuiltPlan, online: OnlineChecker | None) -> None:
+        plan = built.plan
+        self._built = built
+        self._plan = plan
+        self._online = online
+        self._placement = ClientPlacement(built.nodes, plan.concurrency)
+        self._max_events = get_max_events(plan, built.system)
+        self._recovery_limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
+        self._runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
 
-    def stoppable(stage: Any) -> Any:
-        return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
+    def build(self) -> gen.Generator:
+        """Return the generator of the whole run."""
+        plan = self._plan
+        faults = compose_packages(self._built.faults)
+        timeout = self._choose_recovery_timeout()
+        ops, final_reads = _client_generators(plan, self._built.workload, timeout)
 
-    def main_phase(stage: Any) -> Any:
-        return stoppable(until_event_limit(stage) if max_events else stage)
+        if plan.nemesis and (self._runs_processes or plan.ops is None):
+            limited = gen.time_limit(plan.time_limit, faults.generator)
+            # The faults may end early.
+            full_length = gen.concat(limited, gen.until(plan.time_limit))
+            nemesis = gen.concat(self._limit_main_phase(full_length), faults.final_generator)
+            # Simulated runs must stay short, and their final reads examine the nodes and keys.
+            is_brief = not self._runs_processes and final_reads is not None
+            main = gen.until_recovered(
+                self._stop_on_alarm(ops),
+                nemesis,
+                timeout,
+                self._create_watcher(SampleDepth.OPERATIONS if is_brief else SampleDepth.NODES),
+                is_served=is_served,
+                startup_timeout=SERVICE_TIMEOUT if self._awaits_startup() else 0,
+            )
+            healing = []
+        elif self._outlasts_failures():
+            extensible = extensible_time_limit(
+                plan.time_limit,
+                self._recovery_limit + MIN_RECOVERY_TIME,
+                gen.clients(ops),
+                classify=lambda op: (classify_operation(op), self._placement.find_node(op)),
+                is_served=is_served,
+            )
+            main = self._limit_main_phase(extensible)
+            healing = [gen.clients(gen.synchronize(None))]
+        else:
+            both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
+            main = self._limit_main_phase(gen.time_limit(plan.time_limit, both))
+            # Wait only for the clients: a pending fault may need another one to heal first.
+            healing = [gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)]
 
-    runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
-    placement = ClientPlacement(built.nodes, plan.concurrency)
-    if plan.nemesis and (runs_processes or plan.ops is None):
-        limited = gen.time_limit(plan.time_limit, faults.generator)
-        full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
-        nemesis = gen.concat(main_phase(full_length), faults.final_generator)
+        if plan.pinned_clients:
+            main = self._pin_clients(main)
+        return gen.concat(main, *healing, self._build_final_phase(final_reads))
+
+    def _choose_recovery_timeout(self) -> Nanos:
+        """Return how long the clients continue if the system does not recover."""
+        if self._plan.recovery_time is None:
+            return SERVICE_TIMEOUT
+        return self._recovery_limit + 2 * MIN_RECOVERY_TIME
+
+    def _create_watcher(self, depth: SampleDepth) -> RecoveryWatcher:
+        """Return the watcher that decides when the clients have seen a recovery."""
+        return RecoveryWatcher(self._placement, self._recovery_limit, depth)
+
+    def _awaits_startup(self) -> bool:
+        """Return whether the faults wait until the system has served a request."""
+        if self._plan.ops is not None:
+            # Listed operations have fixed times, so the faults between them must keep theirs.
+            return False
         # A fault during the first election would make it look like an outage that the fault caused.
-        needs_started_system = runs_processes or plan.max_outage is not None
-        # Listed operations have fixed times, so the faults between them must keep theirs.
-        awaits_startup = needs_started_system and plan.ops is None and policy.awaits_startup
-        # Simulated runs must stay short, and their final reads examine the nodes and keys.
-        is_brief = not runs_processes and final_reads is not None
-        depth = SampleDepth.OPERATIONS if is_brief else SampleDepth.NODES
-        main = gen.until_recovered(
-            stoppable(ops),
-            nemesis,
-            timeout,
-            policy.create_watcher(placement, recovery_limit, depth),
-            is_served=is_served,
-            startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
-        )
-        healing = []
-    elif runs_processes and plan.ops is None and policy.outlasts_failures:
-        extensible = extensible_time_limit(
-            plan.time_limit,
-            recovery_limit + MIN_RECOVERY_TIME,
-            gen.clients(ops),
-            classify=lambda op: (classify_operation(op), placement.find_node(op)),
-            is_served=is_served,
-        )
-        main = main_phase(extensible)
-        healing = [gen.clients(gen.synchronize(None))]
-    else:
-        both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
-        main = main_phase(gen.time_limit(plan.time_limit, both))
-        # Wait only for the clients: a pending fault may need another one to heal first.
-        healing = [gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)]
+        return self._runs_processes or self._plan.max_outage is not None
 
-    if plan.pinned_clients:
-        main = _pin_clients(built, main, policy.is_read)
-    return gen.concat(main, *healing, gen.phases(*map(stoppable, final)))
+    def _outlasts_failures(self) -> bool:
+        """Return whether a run without faults continues while its last requests fail."""
+        return self._runs_processes and self._plan.ops is None
 
+    def _pin_clients(self, main: gen.Generator) -> gen.Generator:
+        """Make the last clients of `main` the plan's pinned readers and writers."""
+        plan = self._plan
+        first_writer = plan.concurrency - plan.pinned_clients.writers
+        first_reader = first_writer - plan.pinned_clients.readers
+        readers = range(first_reader, first_writer)
+        writers = range(first_writer, plan.concurrency)
+        return gen.with_pinned_clients(main, readers, writers, self._built.nodes, self._is_read)
 
-def _pin_clients(built: BuiltPlan, main: Any, is_read_op: Callable[[Op], bool]) -> Any:
-    """Make the last clients of the generator `main` the plan's pinned readers and writers."""
-    plan = built.plan
-    first_writer = plan.concurrency - plan.pinned_clients.writers
-    first_reader = first_writer - plan.pinned_clients.readers
-    readers = range(first_reader, first_writer)
-    writers = range(first_writer, plan.concurrency)
-    return gen.with_pinned_clients(main, readers, writers, built.nodes, is_read_op)
+    def _is_read(self, op: Op) -> bool:
+        """Return whether an operation is one for a pinned reader."""
+        return is_read(op)
+
+    def _build_final_phase(self, final_reads: gen.Generator | None) -> gen.Generator:
+        if final_reads is None:
+            return gen.phases()
+        if self._max_events:
+            final_reads = until_outage(SERVICE_TIMEOUT, is_served, final_reads)
+        stages = [gen.sleep(self._plan.final_read_delay), gen.clients(final_reads)]
+        return gen.phases(*map(self._stop_on_alarm, stages))
+
+    def _limit_main_phase(self, stage: gen.Generator) -> gen.Generator:
+        return self._stop_on_alarm(until_event_limit(stage) if self._max_events else stage)
+
+    def _stop_on_alarm(self, stage: gen.Generator) -> gen.Generator:
+        online = self._online
+        if online is None:
+            return stage
+        return gen.stoppable(lambda: online.alarm is not None, stage)
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:

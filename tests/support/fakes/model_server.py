@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 
 from msgspec.structs import replace
 
 from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
-from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, invoke, ok
-from weaklink.harness.runner.building.generators import WatcherFactory
 
 NODES = ("n1", "n2", "n3")
 DEFECTS = ("down", "operation", "node", "operation at node", "key", "trickle")
@@ -64,7 +64,13 @@ class ModelServer:
 
 
 def run_model(
-    seed: int, defect: str, *, is_custom: bool, create_watcher: WatcherFactory = RecoveryWatcher
+    seed: int,
+    defect: str,
+    *,
+    is_custom: bool,
+    create_watcher: Callable[
+        [ClientPlacement, Nanos, SampleDepth], RecoveryWatcher
+    ] = RecoveryWatcher,
 ) -> tuple[History, ClientPlacement]:
     """Run clients for as long as the watcher asks."""
     rng = Random(seed)
