@@ -114,7 +114,7 @@ class SweepBaseline:
         """Record the steps under the whole workload, and the scenario's single requests."""
         plan = self.runs.plan
         yield SearchNotice("recording what the system does without faults")
-        runs = []
+        runs: list[PlannedRun] = []
         if not has_command(plan):
             runs.append(self.runs.plan_load_recording())
         if has_scenario(plan):

@@ -33,6 +33,16 @@ _LIVE_TIME_LIMIT = 600 * SECOND
 _LONG_TIME_LIMIT = 3600 * SECOND
 
 
+class PlannedSweepRun(PlannedRun, frozen=True):
+    """A run that a sweep requests.
+
+    Attributes:
+        saves_known_failure: Whether to save the run even if its failure has been seen before.
+    """
+
+    saves_known_failure: bool = False
+
+
 class RunPlanner:
     """Derives the runs of a sweep, and saves the plans that reproduce them in `directory`.
 
@@ -56,16 +66,16 @@ class RunPlanner:
         # These did not pass before. They are kept, because they now show that a fix works.
         self._earlier_plans = set(directory.glob("*.yaml"))
 
-    def plan_load_recording(self) -> PlannedRun:
+    def plan_load_recording(self) -> PlannedSweepRun:
         """Return the run of the whole workload without faults."""
         return self._save(self.plan, "no-faults")
 
-    def plan_recording(self, spec: SessionSpec) -> PlannedRun:
+    def plan_recording(self, spec: SessionSpec) -> PlannedSweepRun:
         """Return the run that records the scenario."""
         spec = replace(spec, checkpoint_store=self.checkpoint_store)
         return self._save_session(self.plan, spec, "recording")
 
-    def plan_task(self, task: SweepTask, model: ScenarioModel) -> PlannedRun:
+    def plan_task(self, task: SweepTask, model: ScenarioModel) -> PlannedSweepRun:
         """Return the run of a task."""
         if task.request is None:
             return self._plan_load_case(task)
@@ -107,7 +117,7 @@ class RunPlanner:
         if plan.path not in self._earlier_plans:
             plan.path.unlink(missing_ok=True)
 
-    def _plan_load_case(self, task: SweepTask) -> PlannedRun:
+    def _plan_load_case(self, task: SweepTask) -> PlannedSweepRun:
         assert task.case is not None
         plan = make_case_plan(self.plan, task.case)
         if task.is_second_attempt:
@@ -130,7 +140,7 @@ class RunPlanner:
             self._save(self.plan, "scenario").plan, options, self._results_dir
         )
 
-    def _save_session(self, plan: Plan, spec: SessionSpec, stem: str) -> PlannedRun:
+    def _save_session(self, plan: Plan, spec: SessionSpec, stem: str) -> PlannedSweepRun:
         """Save a plan that starts a new system, and return the run that uses the checkpoints."""
         is_long = plan.driver.deterministic or spec.is_interactive
         plan = replace(plan, time_limit=_LONG_TIME_LIMIT if is_long else _LIVE_TIME_LIMIT)
@@ -138,12 +148,12 @@ class RunPlanner:
         run = self._save(_add_session(plan, fresh), stem)
         return replace(run, plan=_add_session(run.plan, spec))
 
-    def _save(self, plan: Plan, stem: str) -> PlannedRun:
+    def _save(self, plan: Plan, stem: str) -> PlannedSweepRun:
         path = self._directory / f"{stem}.yaml"
         ensure_inside(self._results_dir, path)
         self._directory.mkdir(parents=True, exist_ok=True)
         path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
-        return PlannedRun(
+        return PlannedSweepRun(
             replace(plan, path=path),
             is_minimal=True,
             is_cancelable=True,

@@ -17,6 +17,7 @@ from weaklink.apps.sweep import gaps, sweep_cases
 from weaklink.apps.sweep.acceptance import load_accepted_findings
 from weaklink.apps.sweep.admission import RunAdmission
 from weaklink.apps.sweep.baseline import SweepBaseline
+from weaklink.apps.sweep.campaign import SweepCampaign, TaskAssessment
 from weaklink.apps.sweep.case_table import CaseTable
 from weaklink.apps.sweep.events import CaseFinished, StepsRecorded
 from weaklink.apps.sweep.extent import UNDECIDED_STATUSES
@@ -45,7 +46,7 @@ from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.accepted_file import get_accepted_path
-from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_source import (
     CaseSource,
@@ -91,7 +92,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
         imported = [name for name in list(sys.modules) if name.startswith("weaklink.")]
         preload_modules([*imported, *_RUN_MODULES])
     # The source keeps the time. It also writes the JUnit file, whose tests are cases and not runs.
-    campaign = Campaign(source, replace(options, max_time=_UNLIMITED_TIME, junit_path=None))
+    campaign = SweepCampaign(source, replace(options, max_time=_UNLIMITED_TIME, junit_path=None))
 
     def run() -> Search[SweepResult]:
         with source.cleanup:
@@ -269,7 +270,7 @@ class _SweepSource(CaseSource[SweepResult]):
             return self._assess_task(active.task, plan, result)
         return self._baseline.assess(plan, result)
 
-    def _assess_task(self, task: SweepTask, plan: Plan, run: RunResult) -> RunAssessment:
+    def _assess_task(self, task: SweepTask, plan: Plan, run: RunResult) -> TaskAssessment:
         scheduler = self._scheduler
         self._clock.note_finished_run()
         scheduler.finish_task(task, run)
@@ -293,7 +294,7 @@ class _SweepSource(CaseSource[SweepResult]):
                 self._baseline.runs.discard(case_plan)
             if result:
                 events += self._save_result(case, result)
-        return RunAssessment(
+        return TaskAssessment(
             run if run is scheduler.error else None,
             events,
             is_deferred=task.case is not None,

@@ -188,7 +188,6 @@ class Campaign(Generic[R]):
         self._started_at = datetime.now().astimezone()
 
         self._in_flight: dict[str, RunTask] = {}  # Keyed by reproduction command.
-        self._deferred: dict[Path | None, tuple[RunTask, RunResult]] = {}  # Keyed by plan file.
         self._outcomes: list[RunResult] = []
         self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
@@ -423,9 +422,7 @@ class Campaign(Generic[R]):
     def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
         """Create the task for a run, and record it as in progress."""
         command = run.command or format_repro_command(run.plan, overrides)
-        known = frozenset(
-            () if run.saves_known_failure else self._list_known_signatures(run.plan, run.base_file)
-        )
+        known = frozenset(self._list_known_signatures(run.plan, run.base_file))
         task = RunTask(
             run.plan,
             command,
@@ -446,16 +443,7 @@ class Campaign(Generic[R]):
         This is not a generator, so that closing the search cannot leave a run half recorded.
         """
         self._in_flight.pop(task.command, None)
-        assessment = self._source.assess(task.plan, outcome)
-        if assessment.is_deferred:
-            self._deferred[task.plan.path] = task, outcome
-            events = list(assessment.events)
-        else:
-            events = self._count_run(task, outcome, assessment)
-        for path, is_counted in assessment.decisions.items():
-            task, outcome = self._deferred.pop(path)
-            events += self._count_run(task, outcome, RunAssessment(outcome if is_counted else None))
-        return events
+        return self._count_run(task, outcome, self._source.assess(task.plan, outcome))
 
     def _count_run(
         self, task: RunTask, outcome: RunResult, assessment: RunAssessment

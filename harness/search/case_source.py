@@ -25,7 +25,6 @@ class PlannedRun(Struct, frozen=True):
     Attributes:
         plan: The plan, including its seed.
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        saves_known_failure: Whether to save the run even if its failure has been seen before.
         is_screening: Whether the run only informs the source, so that only an error is saved.
         is_cancelable: Whether the source may stop during the run, which then leaves no files.
         base_file: The plan file whose accepted failures apply to the run, if any.
@@ -35,7 +34,6 @@ class PlannedRun(Struct, frozen=True):
 
     plan: Plan
     is_minimal: bool = False
-    saves_known_failure: bool = False
     is_screening: bool = False
     is_cancelable: bool = False
     base_file: Path | None = None
@@ -68,15 +66,11 @@ class RunAssessment(Struct, frozen=True):
         result: The result that the campaign counts, or None if the run decides nothing.
         events: The source's own events, such as one for each case that the run tried.
         settings: The values that the source chose at random for the system's settings.
-        is_deferred: Whether `decisions`, now or later, says if the result counts.
-        decisions: Whether each of these deferred runs counts, by the path of its plan.
     """
 
     result: RunResult | None
     events: Sequence[SearchEvent] = ()
     settings: RandomizedSettings = {}
-    is_deferred: bool = False
-    decisions: Mapping[Path | None, bool] = {}
 
 
 class CaseSource(Protocol[R_co]):
