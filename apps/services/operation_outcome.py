@@ -5,12 +5,31 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from msgspec import UNSET, to_builtins
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, INFO, OK, Op
 from weaklink.harness.history.operation_report import SUSPECTED_ERROR, OperationReport
+
+
+class AssertionOutcome(RequestOutcome, frozen=True):
+    """An outcome after an `expect` or a Python assertion has been evaluated.
+
+    Attributes:
+        is_checked: Whether the request has an `expect` that held.
+        remedy: As in `OperationReport`.
+        is_error_handled: As in `OperationReport`.
+    """
+
+    is_checked: bool = False
+    remedy: str = ""
+    is_error_handled: bool = False
+
+    @classmethod
+    def from_outcome(cls, outcome: RequestOutcome) -> AssertionOutcome:
+        """Return a copy of `outcome`, with defaults for the fields that it lacks."""
+        return cls(**asdict(outcome))
 
 
 def may_be_truncated(response: ServiceResponse) -> bool:
@@ -60,6 +79,7 @@ def complete_operation(
         reuses_login: Whether the client logged in before this operation began. A session that is
             refused right after its login has not expired.
     """
+    outcome = AssertionOutcome.from_outcome(outcome)
     has_expired = reuses_login and outcome.needs_login and not outcome.is_served
     report = OperationReport(
         checks,

@@ -19,13 +19,11 @@ class NodeOutage(NamedTuple):
 
     Attributes:
         calls: The operations that were not served, in the order of their invocations.
-        end: When the node served the next operation, in nanoseconds.
-        is_startup: Whether the node had served nothing before.
+        next_served: The operation that ended the outage.
     """
 
     calls: Sequence[Call]
-    end: Nanos
-    is_startup: bool
+    next_served: Call
 
 
 def was_served(call: Call) -> bool:
@@ -43,12 +41,10 @@ def find_node_outages(calls: Sequence[Call]) -> Iterator[NodeOutage]:
     for call in filter(was_served, calls):
         nodes_by_name[call.invoke.f].add(call.served_by)
     unserved = defaultdict[str, list[Call]](list)
-    started = set[str]()
     for call in calls:
         if was_served(call):
             if streak := unserved.pop(call.served_by, None):
-                yield NodeOutage(streak, call.end_time, call.served_by not in started)
-            started.add(call.served_by)
+                yield NodeOutage(streak, call)
         else:
             for node in [call.served_by] if call.served_by else nodes_by_name[call.invoke.f]:
                 unserved[node].append(call)
@@ -89,4 +85,4 @@ def _extend(start: Nanos, end: Nanos, outages: Sequence[NodeOutage]) -> Nanos:
         for outage in outages
         if start <= outage.calls[0].end_time and outage.calls[0].invoke.time <= end
     )
-    return max([end, *(outage.end for outage in began_inside)])
+    return max([end, *(outage.next_served.end_time for outage in began_inside)])

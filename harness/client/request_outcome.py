@@ -55,9 +55,6 @@ class RequestOutcome(Struct, frozen=True):
         is_read: As in `OperationReport`.
         status: As in `OperationReport`.
         condition: As in `OperationReport`.
-        remedy: As in `OperationReport`.
-        is_checked: Whether the request has an `expect` that held.
-        is_error_handled: As in `OperationReport`.
     """
 
     type: str = OK
@@ -69,9 +66,6 @@ class RequestOutcome(Struct, frozen=True):
     is_read: bool = False
     status: int = 0
     condition: str = ""
-    remedy: str = ""
-    is_checked: bool = False
-    is_error_handled: bool = False
 
     @property
     def is_outage(self) -> bool:

@@ -200,10 +200,7 @@ class OperationAssertionChecker:
         damaged_calls: set[int],
     ) -> dict[int, ErrorExcuse]:
         """Return the excuse of each of `errors` that has one, by the index of its invocation."""
-        outages = find_node_outages(calls) if errors else ()
-        startup = {
-            call.invoke.index for outage in outages if outage.is_startup for call in outage.calls
-        }
+        startup = _find_startup_errors(calls) if errors else set()
         excuses = dict[int, ErrorExcuse]()
         timeouts = list[Call]()
         forbidden = list[Call]()
@@ -292,6 +289,19 @@ def find_unclassified_dependency(history: History, violation: FindingCode | None
         remedy="Classify them, as the check `operation-assertions` describes.",
         operation=name,
     )
+
+
+def _find_startup_errors(calls: Sequence[Call]) -> set[int]:
+    """Return the invocation indexes of the calls that precede the first that their node served."""
+    first_served = dict[str, Call]()
+    for call in filter(was_served, calls):
+        first_served.setdefault(call.served_by, call)
+    return {
+        call.invoke.index
+        for outage in find_node_outages(calls)
+        if outage.next_served is first_served[outage.next_served.served_by]
+        for call in outage.calls
+    }
 
 
 def _has_unserved_request(op: Op) -> bool:

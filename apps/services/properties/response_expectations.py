@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.apps.services.operation_outcome import may_be_truncated
+from weaklink.apps.services.operation_outcome import AssertionOutcome, may_be_truncated
 from weaklink.apps.services.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -128,12 +128,12 @@ def check_response(
     if assessment.status is AssessmentStatus.HOLDS:
         if outcome.type == OK or (outcome.is_read and not request.capture):
             outcome = RequestOutcome(is_read=outcome.is_read, status=outcome.status)
-        return replace(outcome, is_checked=True)
+        return replace(AssertionOutcome.from_outcome(outcome), is_checked=True)
 
     is_false = assessment.status is AssessmentStatus.WRONG
     message = truncate_middle(assessment.message, 300)
     status = f" (status {outcome.status})" if outcome.status else ""
-    return RequestOutcome(
+    return AssertionOutcome(
         # A success with an unexpected result does not show what the request did.
         FAIL if outcome.type == FAIL else INFO,
         ASSERTION_FAILED if is_false else INCOMPARABLE,

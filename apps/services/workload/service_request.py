@@ -20,6 +20,7 @@ from weaklink.apps.services.op_templates import (
     find_login_references,
 )
 from weaklink.apps.services.operation_outcome import (
+    AssertionOutcome,
     combine_outcomes,
     complete_operation,
     may_be_truncated,
@@ -200,7 +201,7 @@ class RequestSender:
                 outcome = unresolved
             elif check and (outcome.is_read or not unresolved):
                 outcome = check(request, outcome, response, placeholders)
-            if outcome.is_checked:
+            if isinstance(outcome, AssertionOutcome) and outcome.is_checked:
                 checks += 1
 
             if response and _may_continue(outcome):

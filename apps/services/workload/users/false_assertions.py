@@ -10,6 +10,7 @@ from traceback import walk_tb
 
 from msgspec.structs import replace
 
+from weaklink.apps.services.operation_outcome import AssertionOutcome
 from weaklink.apps.services.workload.users.assertions import is_instrumented
 from weaklink.apps.services.workload.users.http_tracking import RequestLog
 from weaklink.apps.services.workload.users.session import CallResult
@@ -20,7 +21,7 @@ from weaklink.harness.history.op import INFO, OK
 
 def relate_assertion_to_errors(
     outcome: RequestOutcome, requests: RequestLog, result: CallResult, *, is_strict: bool
-) -> RequestOutcome:
+) -> AssertionOutcome:
     """Return the outcome of a false assertion, with `is_served` and `is_error_handled` decided.
 
     Args:
@@ -29,6 +30,7 @@ def relate_assertion_to_errors(
         result: The call that the assertion ended.
         is_strict: Whether the operation declares that its assertions hold despite errors.
     """
+    outcome = AssertionOutcome.from_outcome(outcome)
     exchanges = requests.exchanges[:]
     if is_strict:
         last = exchanges[-1].response if exchanges else None
