@@ -20,7 +20,11 @@ from apps.tests.support.conversations import decoding_proxy
 from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.systems.databases.rabbitmq import SERVER_PATH, START_SCRIPT
 
-pytestmark = [pytest.mark.live, pytest.mark.needs("system: rabbitmq")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.needs("system: rabbitmq"),
+    pytest.mark.xdist_group("rabbitmq"),  # Start the server only once.
+]
 CONFIG = """[{rabbit, [{tcp_listeners, [{"127.0.0.1", %d}]}, {trace_vhosts, [<<"/">>]},
   {cluster_name, <<"test">>}, {consumer_timeout, 10000}, {channel_tick_interval, 500}]}].
 """

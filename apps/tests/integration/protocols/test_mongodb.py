@@ -18,7 +18,11 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.systems.databases.mongodb import MongoSystem
 
-pytestmark = [pytest.mark.live, pytest.mark.needs("system: mongodb")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.needs("system: mongodb"),
+    pytest.mark.xdist_group("mongodb"),  # Start the server only once.
+]
 URL = "mongodb://127.0.0.1:{}/shop?directConnection=true&appName=shop&heartbeatFrequencyMS=500"
 
 

@@ -16,7 +16,10 @@ from apps.tests.support.conversations import ErrorChooser, decoding_proxy
 from tests.support.live.sql_servers import SqlServer, start_mariadb, wait_until
 from weaklink.apps.intercept.protocols.decoder import Request
 
-pytestmark = pytest.mark.live
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.xdist_group("mariadb"),  # Start the server only once.
+]
 UPDATE_A = "update a set n = n + 1"
 UPDATE_B = "update b set n = n + 1"
 READ = "select n from a union all select n from b"

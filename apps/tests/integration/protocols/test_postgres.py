@@ -14,7 +14,10 @@ from apps.tests.support.conversations import ErrorChooser, Transcript, decoding_
 from tests.support.live.sql_servers import SqlServer, start_postgres, wait_until
 from weaklink.apps.intercept.protocols.decoder import Request
 
-pytestmark = pytest.mark.live
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.xdist_group("postgres"),  # Start the server only once.
+]
 URL = "postgresql://postgres@127.0.0.1:{}/postgres"
 UPDATE_A = "update a set n = n + 1"
 UPDATE_B = "update b set n = n + 1"
