@@ -13,10 +13,13 @@ import pytest
 
 from tests.integration.verdicts.matrix.plans import Combination, build_plan, list_combinations
 from tests.integration.verdicts.matrix.store_server import Behavior
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.runner.building import assembler
 from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.runner.building.generators import ClientPolicy
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
@@ -33,6 +36,9 @@ LIVE_IN_CI = (
     "adapter/live/append/leader-only-reads/same-node/pinned",
     "adapter/live/register/lagging-follower/no-fault/in-turn",
 )
+# Waiting 30 s for broken systems to recover would take half of the simulated combinations' time.
+# `recovery_time` would also shorten the wait, but it selects stricter rules.
+SHORT_WAIT = ClientPolicy(recovery_timeout=10 * SECOND)
 
 
 def list_params(behaviors: tuple[Behavior, ...]) -> list[object]:
@@ -52,17 +58,43 @@ def run_combination(combination: Combination, directory: Path) -> RunResult:
     return run_plan(load_built_plan(path), RunOptions(findings_only=True))
 
 
+def run_broken_system(
+    combination: Combination, directory: Path, policy: ClientPolicy
+) -> RunResult | None:
+    """Return the result, or None if the run was rejected because an operation never succeeded."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(assembler, "ClientPolicy", lambda: policy)
+        try:
+            return run_combination(combination, directory)
+        except InfrastructureError as error:
+            if error.code == ErrorCode.OPERATION_NEVER_SUCCEEDED:
+                return None
+            raise
+
+
 @pytest.mark.parametrize("combination", list_params(BROKEN))
 def test_broken_system_never_passes(combination: Combination, tmp_path: Path) -> None:
-    try:
-        run = run_combination(combination, tmp_path)
-    except InfrastructureError as error:
-        if error.code == ErrorCode.OPERATION_NEVER_SUCCEEDED:
-            return
-        raise
+    policy = SHORT_WAIT if combination.driver == "sim" else ClientPolicy()
+    run = run_broken_system(combination, tmp_path, policy)
+    if run is None:
+        return
     assert run.exit_code != EXIT_OK
     if combination.behavior is Behavior.FATAL_SIGNAL:
         assert run.results["node-crashes"].exit_code == EXIT_FAILED, run.summary
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    "combination", [case for case in list_combinations(BROKEN) if case.driver == "sim"], ids=str
+)
+def test_short_wait_changes_no_verdict(combination: Combination, tmp_path: Path) -> None:
+    def find_verdicts(policy: ClientPolicy) -> object:
+        run = run_broken_system(combination, tmp_path, policy)
+        if run is None:
+            return None
+        return run.exit_code, {name: check.verdict for name, check in run.results.items()}
+
+    assert find_verdicts(SHORT_WAIT) == find_verdicts(ClientPolicy())
 
 
 @pytest.mark.parametrize("combination", list_params(CORRECT))
