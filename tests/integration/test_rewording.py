@@ -32,7 +32,9 @@ def run_scenarios(*arguments: str) -> dict[str, dict[str, Any]]:
     ("group", "exit_codes", "attributions"),
     [
         ("simulated", {1, 2}, {"system", "plan", "harness", "machine"}),
-        pytest.param("live", {1, 255}, {"system", "plan"}, marks=pytest.mark.live),
+        pytest.param(
+            "live", {1, 255}, {"system", "plan"}, marks=[pytest.mark.live, pytest.mark.real]
+        ),
     ],
 )
 def test_rewording_changes_only_the_text(

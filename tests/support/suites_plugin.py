@@ -14,7 +14,7 @@ not import a file of the other suite unless its text contains their own name.
 from __future__ import annotations
 
 import os
-from collections.abc import Generator
+from collections.abc import Collection, Generator
 from pathlib import Path
 
 import pytest
@@ -28,6 +28,15 @@ END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/", "apps/test
 # The marks of a case that CI leaves to `make night` and `make real`. It must need no database,
 # because the nightly workflow installs none.
 NIGHT_ONLY = (pytest.mark.real, pytest.mark.nightly)
+
+
+def list_variant_params(variants: Collection[object], *, ci: Collection[object]) -> list[object]:
+    """Return the variants of a slow test as parameters. CI runs those in `ci`, `make real` all."""
+    assert all(variant in variants for variant in ci), f"not all of {ci} are variants"
+    return [
+        pytest.param(variant, marks=() if variant in ci else pytest.mark.real)
+        for variant in variants
+    ]
 
 
 def list_seed_params(count: int, *, quick: int, slow: int, nightly: int) -> list[object]:

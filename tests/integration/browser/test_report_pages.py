@@ -13,6 +13,7 @@ from tests.support.browser import (
     find_layout_problems,
     find_low_contrast_text,
 )
+from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -39,7 +40,7 @@ def run_named_plan(name: str, results: Path) -> tuple[Path, str]:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", PLANS)
+@pytest.mark.parametrize("name", list_variant_params(PLANS, ci=["register"]))
 def test_report_pages_have_no_layout_or_accessibility_defects(
     browser: Browser, name: str, tmp_path: Path
 ) -> None:

@@ -194,6 +194,7 @@ def test_task_of_killed_worker_is_retried_on_another(
     assert sorted(completed) == [(index, task, task.upper()) for index, task in enumerate(tasks)]
 
 
+@pytest.mark.real
 def test_frozen_worker_is_reported_instead_of_hanging_the_run(
     dask: LocalDaskCluster, user_module: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -216,7 +217,11 @@ def test_frozen_worker_is_reported_instead_of_hanging_the_run(
 
 
 @pytest.mark.parametrize(
-    ("victim", "message"), [("worker", "has had no workers"), ("scheduler", "scheduler is gone")]
+    ("victim", "message"),
+    [
+        ("worker", "has had no workers"),
+        pytest.param("scheduler", "scheduler is gone", marks=pytest.mark.real),
+    ],
 )
 def test_search_that_loses_its_cluster_ends_and_keeps_its_runs(
     victim: str, message: str, disposable_dask: LocalDaskCluster, monkeypatch: pytest.MonkeyPatch
@@ -244,6 +249,7 @@ def test_search_that_loses_its_cluster_ends_and_keeps_its_runs(
     assert load_triage(Path("results")).sessions[-1].passed == 1
 
 
+@pytest.mark.real
 def test_result_that_is_lost_with_the_last_worker_is_not_awaited_forever(
     disposable_dask: LocalDaskCluster, user_module: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -99,7 +99,7 @@ def test_cli_workers_replay_and_library_give_the_same_history():
     assert read_history("code") != read_history("one")
 
 
-@pytest.mark.parametrize("campaign", ["fuzz", "chaos"])
+@pytest.mark.parametrize("campaign", ["fuzz", pytest.param("chaos", marks=pytest.mark.real)])
 def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
     kill = {"fault": "kill", "targets": "n1", "at": "300ms", "duration": "50ms", "every": "300ms"}
     # The plan must fail, because campaigns save only failed runs.

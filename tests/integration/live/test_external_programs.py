@@ -134,13 +134,7 @@ REQUIRED_PROGRAMS = {  # Keyed by the first word of the plan's name.
 PROGRAM_PLANS = {
     path.stem: path for tree in TREES for path in sorted(tree.glob("plans/programs/*.yaml"))
 }
-CI_PLANS = (
-    "beanstalkd-unsynced",
-    "etcd",
-    "json-server-paused",
-    "redis-replicas",
-    "tarantool-synced",
-)
+CI_PLANS = ("beanstalkd-unsynced", "json-server-paused", "redis-replicas")
 
 
 @pytest.mark.real

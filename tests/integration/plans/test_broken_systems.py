@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
+from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
@@ -46,14 +47,12 @@ DETECTED_BY = {  # Maps a system to the plan and the checker that detect it.
     "ephemeral_leak": ("zookeeper-sessions", "zookeeper"),
     "partial_multi": ("zookeeper-multi", "zookeeper"),
 }
+CI_SYSTEMS = ("forgetful_craq", "mid_read", "twice_in_the_log", "sync_local", "watch_after_reply")
 
 
-@pytest.mark.parametrize(
-    ("system", "plan", "checker"), [(s, *detection) for s, detection in DETECTED_BY.items()]
-)
-def test_broken_system_is_detected_by_black_box_checker(
-    system: str, plan: str, checker: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("system", list_variant_params(DETECTED_BY, ci=CI_SYSTEMS))
+def test_broken_system_is_detected_by_black_box_checker(system: str) -> None:
+    plan, checker = DETECTED_BY[system]
     override = "stop_on=invalid" if checker == "linearizable" else "time_limit=8s"
     base_plan = load_plan(find_bundled_plan(plan), [override])
     broken = ComponentSpec(f"tests.support.fakes.broken_systems:{system}", base_plan.system.options)

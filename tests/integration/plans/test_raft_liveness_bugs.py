@@ -31,15 +31,26 @@ ISOLATE_N3 = "{fault: partition, targets: n3, at: 50ms, duration: 3900ms}"
     ("system", "bug", "faults", "code"),
     [
         ("raft", "deaf-leader-stays", [TRANSFER % ("n1", 400), DEAF_N1], "cluster-stalled"),
-        ("raft", "learner-never-promoted", [WIPE], "member-not-back"),
-        ("raft", "failed-transfer-blocks", [ISOLATE_N3, TRANSFER % ("n3", 400)], "cluster-stalled"),
-        (ZOOKEEPER, "sync-waits-for-all", [ISOLATE_N3], "cluster-stalled"),
+        pytest.param(
+            "raft", "learner-never-promoted", [WIPE], "member-not-back", marks=pytest.mark.real
+        ),
+        pytest.param(
+            "raft",
+            "failed-transfer-blocks",
+            [ISOLATE_N3, TRANSFER % ("n3", 400)],
+            "cluster-stalled",
+            marks=pytest.mark.real,
+        ),
+        pytest.param(
+            ZOOKEEPER, "sync-waits-for-all", [ISOLATE_N3], "cluster-stalled", marks=pytest.mark.real
+        ),
         (ZOOKEEPER, "wiped-server-never-votes", [WIPE], "member-not-back"),
-        (
+        pytest.param(
             ZOOKEEPER,
             "reelected-leader-idle",
             [TRANSFER % ("n1", 400), TRANSFER % ("n2", 600), TRANSFER % ("n1", 800)],
             "cluster-stalled",
+            marks=pytest.mark.real,
         ),
     ],
 )

@@ -11,6 +11,7 @@ import yaml
 from msgspec.structs import replace
 
 from bench.bugs.search import disable_invariants, inject_bug, run_trial
+from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 
@@ -132,7 +133,12 @@ def is_seen_by_clients(plan: Plan, seed: int) -> bool:
     return run_trial(plan, seed, 0, 0).failed_check not in ("", "node-crashes", "convergence")
 
 
-@pytest.mark.parametrize("bug", REPRODUCERS)
+@pytest.mark.parametrize(
+    "bug",
+    list_variant_params(
+        REPRODUCERS, ci=["longer-log-wins", "write-outlives-leader", "restart-ends-join"]
+    ),
+)
 def test_clients_observe_the_bug_only_after_both_events(bug: str) -> None:
     correct = load_plan(COMMON_SETTINGS | yaml.safe_load(REPRODUCERS[bug]))
     buggy = disable_invariants(inject_bug(correct, "system", bug, {}))

@@ -12,6 +12,7 @@ from textwrap import dedent
 import pytest
 
 from bench.bugs.search import inject_bug, run_trial
+from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.contracts.system import NullInvariantChecker
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore
@@ -185,7 +186,9 @@ REPRODUCERS = {  # Maps a bug to a seed and a plan that expose it.
 }
 
 
-@pytest.mark.parametrize("bug", REPRODUCERS)
+@pytest.mark.parametrize(
+    "bug", list_variant_params(REPRODUCERS, ci=["snapshot-without-members", "learners-count"])
+)
 def test_rare_bug_is_detected_black_box_while_correct_store_passes(
     bug: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

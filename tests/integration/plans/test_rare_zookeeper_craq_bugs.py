@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from bench.bugs.search import inject_bug, run_trial
+from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.contracts.system import NullInvariantChecker
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
@@ -116,7 +117,9 @@ REPRODUCERS = {
 }
 
 
-@pytest.mark.parametrize("bug", REPRODUCERS)
+@pytest.mark.parametrize(
+    "bug", list_variant_params(REPRODUCERS, ci=["fuzzy-snapshot", "refusal-at-head"])
+)
 def test_rare_bug_is_detected_black_box_while_correct_system_passes(
     bug: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,7 +134,9 @@ def test_rare_bug_is_detected_black_box_while_correct_system_passes(
     assert (correct.message, correct.unknown) == ("", False)
 
 
-@pytest.mark.parametrize("bug", ["second-event-lost", "readers-not-reported"])
+@pytest.mark.parametrize(
+    "bug", ["second-event-lost", pytest.param("readers-not-reported", marks=pytest.mark.real)]
+)
 def test_generated_plans_with_busy_sessions_expose_the_bug(bug: str) -> None:
     base = load_plan(find_bundled_plan("zookeeper-watches"))
     plans = (generate_plan([base], seed) for seed in range(100))

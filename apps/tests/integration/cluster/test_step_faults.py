@@ -81,7 +81,8 @@ def test_node_is_killed_after_its_grace_period_and_can_lose_power() -> None:
     "driver", [pytest.param("live", marks=[pytest.mark.live, *NIGHT_ONLY]), "sim"]
 )
 @pytest.mark.parametrize(
-    ("path", "statuses"), [("/child", ["different", "passed"]), ("/inline", [])]
+    ("path", "statuses"),
+    [("/child", ["different", "passed"]), pytest.param("/inline", [], marks=pytest.mark.real)],
 )
 @pytest.mark.usefixtures("in_process_runs")
 def test_sweep_kills_only_senders_that_are_children(

@@ -105,7 +105,7 @@ def test_correct_shop_passes_although_its_sessions_expire(run_shop: RunShop, dri
     assert main(["check", "latest"]) == 0
 
 
-@each_driver
+@pytest.mark.parametrize("driver", ["sim", pytest.param("live", marks=pytest.mark.real)])
 @pytest.mark.usefixtures("default_plots")
 def test_lost_order_is_reported_by_its_pseudonym(run_shop: RunShop, driver: str) -> None:
     run = run_shop(driver, behavior="lossy")

@@ -65,9 +65,9 @@ def find_suggested_line(result: RunResult, keyword: str) -> str:
     ("mode", "key", "statement", "problems"),
     [
         ("drop+warn", "ok_on", "accept_response", {"stored": "invalid"}),
-        ("303", "ok_if", "accept_response", {}),
+        pytest.param("303", "ok_if", "accept_response", {}, marks=pytest.mark.real),
         ("drop+500", "fail_if", "Rejected", {}),
-        ("500", "unknown_if", "Indeterminate", {}),
+        pytest.param("500", "unknown_if", "Indeterminate", {}, marks=pytest.mark.real),
     ],
 )
 @pytest.mark.usefixtures("skip_reports")

@@ -134,6 +134,7 @@ def count_lost_commits(directory: Path, mode: str, synchronous: str, changes: in
 
 
 @needs_cc
+@pytest.mark.real
 def test_sqlite_durability_under_power_failure_matches_its_mode(tmp_path: Path) -> None:
     def loss_counts(mode: str, synchronous: str) -> set[int]:
         crash_points = range(1, 10, 2)

@@ -94,6 +94,7 @@ def test_worker_needs_keepalive_to_notice_dead_queue(
 @pytest.mark.needs("system: postgres")
 @pytest.mark.parametrize("has_keepalive", [False, True])
 @pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.real
 def test_postgres_needs_keepalive_to_release_lock_of_dead_worker(
     tmp_path: Path, driver: str, has_keepalive: bool
 ) -> None:

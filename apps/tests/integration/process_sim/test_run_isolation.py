@@ -113,6 +113,7 @@ def test_a_run_leaves_no_shared_memory_or_temporary_files(short_tmpdir: Path) ->
     check_nothing_is_left("sim", (), is_killed=True, short_tmpdir=short_tmpdir)
 
 
+@pytest.mark.real
 def test_a_trigger_pattern_that_backtracks_ends_the_run() -> None:
     check_backtracking_trigger("sim")
 
@@ -131,6 +132,7 @@ def test_env_file_is_loaded_and_only_secrets_are_redacted() -> None:
 
 
 @pytest.mark.usefixtures("default_plots")
+@pytest.mark.real
 def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -> None:
     check_braces_in_variable(
         ["request", "client", "query"],
@@ -150,6 +152,7 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
 
 
 @pytest.mark.parametrize("call_site", ["client", "property"])
+@pytest.mark.real
 def test_a_signal_stops_a_live_run_during_a_long_command(call_site: str) -> None:
     command, duration = make_long_command()
     plans: dict[str, dict[str, Any]] = {

@@ -13,12 +13,15 @@ from tests.integration.plans.test_fault_cookbook import (
     load_recipes,
 )
 from tests.support.paths import TREES
+from tests.support.suites_plugin import list_variant_params
 
 RECIPES = [recipe for tree in TREES for recipe in load_recipes(tree) if PROGRAM_FILE in recipe.plan]
 
 
 @pytest.mark.linux
-@pytest.mark.parametrize("recipe", RECIPES, ids=lambda recipe: recipe.file_name)
+@pytest.mark.parametrize(
+    "recipe", list_variant_params(RECIPES, ci=RECIPES[:2]), ids=lambda recipe: recipe.file_name
+)
 def test_simulated_recipe_gives_the_stated_verdicts(
     recipe: Recipe, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

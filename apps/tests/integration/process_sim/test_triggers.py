@@ -96,8 +96,8 @@ def run_with_history(plan: Plan) -> tuple[RunResult, History]:
     ("driver", "trigger", "description"),
     [
         ("sim", {"writes": "value"}, "n1 writes value"),
-        ("sim", {"logs": "^sav"}, "n1 logs 'sav'"),
-        ("live", {"writes": "value"}, "n1 writes value"),
+        pytest.param("sim", {"logs": "^sav"}, "n1 logs 'sav'", marks=pytest.mark.real),
+        pytest.param("live", {"writes": "value"}, "n1 writes value", marks=pytest.mark.real),
         ("live", {"logs": "^sav"}, "n1 logs 'sav'"),
     ],
 )

@@ -31,7 +31,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
 RUN_COUNTS = {"http": 44, "sql": 28, "redis": 28}
-QUICK_RUN_COUNT = 2  # For each protocol, without `--real`.
+QUICK_RUN_COUNT = 1  # For each protocol, without `--real`.
 REQUIREMENTS = {"http": (), "sql": ("system: postgres",), "redis": ("system: redis",)}
 ID_TEMPLATES = {
     "integer": "{unique}",

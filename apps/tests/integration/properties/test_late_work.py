@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.support.suites_plugin import list_variant_params
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.sweep import sweep_cases
@@ -70,7 +71,7 @@ def run_shop(
     return run_plan(built, RunOptions(results_dir=directory / "results"))
 
 
-@pytest.mark.parametrize("kind", PROPERTIES)
+@pytest.mark.parametrize("kind", list_variant_params(PROPERTIES, ci=["eventually"]))
 def test_late_duplicate_is_found_after_a_quick_retry(tmp_path: Path, kind: str) -> None:
     result = run_shop(tmp_path, "fresh-key", LOSE_RESPONSE, kind)
     assert result.results["charged"].has_code(FindingCode.PROPERTY_ITEMS_DUPLICATED)

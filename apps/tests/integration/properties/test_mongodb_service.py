@@ -26,6 +26,7 @@ def test_transactions_survive_a_kill(tmp_path: Path) -> None:
     ("bug", "label", "verdict"),
     [("1", "insert invoices", "invalid"), ("", "commitTransaction of insert orders", "valid")],
 )
+@pytest.mark.real
 def test_refused_write_is_harmless_only_in_a_transaction(
     bug: str, label: str, verdict: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

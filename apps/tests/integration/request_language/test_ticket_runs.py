@@ -44,7 +44,10 @@ def test_documented_properties_allow_for_indeterminate_operations() -> None:
     assert run_shop({}, **EXAMPLE, nemesis=FAULTS) == EXIT_OK
 
 
-@pytest.mark.parametrize(("bug", "index"), [("overcharges", 0), ("drops", 1), ("keeps", 1)])
+@pytest.mark.parametrize(
+    ("bug", "index"),
+    [("overcharges", 0), ("drops", 1), pytest.param("keeps", 1, marks=pytest.mark.real)],
+)
 @pytest.mark.usefixtures("skip_reports")
 def test_documented_property_finds_bug(bug: str, index: int) -> None:
     plan = {**EXAMPLE, "properties": [EXAMPLE["properties"][index]]}
@@ -106,7 +109,7 @@ def test_expect_that_is_never_evaluated_is_a_gap() -> None:
 LISTED = {"get": "/tickets", "value_path": "tickets[*].id", "expect": {"contains_each": "{buy.id}"}}
 
 
-@pytest.mark.parametrize("kind", ["always", "eventually"])
+@pytest.mark.parametrize("kind", [pytest.param("always", marks=pytest.mark.real), "eventually"])
 @pytest.mark.parametrize(
     ("lifetime", "keys", "status"),
     [

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.runner.building import build
@@ -83,7 +84,9 @@ def run_shop(
 
 
 @pytest.mark.parametrize("mode", ["backoff", "exit"])
-@pytest.mark.parametrize("effect", ["outage", "silence", "persistent-error"])
+@pytest.mark.parametrize(
+    "effect", list_variant_params(["outage", "silence", "persistent-error"], ci=["outage"])
+)
 def test_program_that_resumes_late_passes(tmp_path: Path, effect: str, mode: str) -> None:
     result = run_shop(tmp_path, mode, make_step_fault(effect))
     assert result.exit_code == EXIT_OK, result.summary

@@ -104,7 +104,9 @@ def test_repeated_request_fails_only_broken_deduplication(
     assert result.exit_code == exit_code, result.summary
 
 
-@pytest.mark.parametrize("send", [RETRIED, "Rejecting", "Asserting"])
+@pytest.mark.parametrize(
+    "send", [RETRIED, "Rejecting", pytest.param("Asserting", marks=pytest.mark.real)]
+)
 @pytest.mark.parametrize(
     ("version", "fault", "outcome", "exit_code"),
     [

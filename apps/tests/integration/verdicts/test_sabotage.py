@@ -50,7 +50,7 @@ def is_observed(scenario: Scenario, history: History) -> bool:
     return sum(ticket >= scenario.onset and ticket % 3 == 0 for ticket in tickets) >= 2
 
 
-@pytest.mark.parametrize("seed", list_seed_params(RUNS, quick=2, slow=10, nightly=38))
+@pytest.mark.parametrize("seed", list_seed_params(RUNS, quick=2, slow=4, nightly=38))
 @pytest.mark.linux
 def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)

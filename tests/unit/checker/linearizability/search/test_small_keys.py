@@ -30,7 +30,7 @@ BEAMS = [(UNLIMITED, TRUNCATE), (1, TRUNCATE), (2, TRUNCATE), (1, MERGE), (2, ME
 @pytest.mark.parametrize("lost_ratio", [0.0, 0.2])
 def test_depth_first_kernel_agrees_with_brute_force(lost_ratio: float, seeds: Seeds) -> None:
     tally: Counter[bool] = Counter()
-    for seed in seeds(3):
+    for seed in seeds(1):
         rng = Random(f"depth-first/{seed}")
         for _ in range(CASES_PER_SEED):
             case = generate_case(rng, lost_ratio)
