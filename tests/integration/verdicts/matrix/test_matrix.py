@@ -17,9 +17,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
-from weaklink.harness.runner.building import assembler
 from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.building.generators import ClientPolicy
+from weaklink.harness.runner.building.generators import GeneratorBuilder
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
@@ -38,7 +37,7 @@ LIVE_IN_CI = (
 )
 # Waiting 30 s for broken systems to recover would take half of the simulated combinations' time.
 # `recovery_time` would also shorten the wait, but it selects stricter rules.
-SHORT_WAIT = ClientPolicy(recovery_timeout=10 * SECOND)
+SHORT_WAIT = 10 * SECOND
 
 
 def list_params(behaviors: tuple[Behavior, ...]) -> list[object]:
@@ -59,11 +58,12 @@ def run_combination(combination: Combination, directory: Path) -> RunResult:
 
 
 def run_broken_system(
-    combination: Combination, directory: Path, policy: ClientPolicy
+    combination: Combination, directory: Path, *, waits_briefly: bool
 ) -> RunResult | None:
     """Return the result, or None if the run was rejected because an operation never succeeded."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(assembler, "ClientPolicy", lambda: policy)
+        if waits_briefly:
+            patch.setattr(GeneratorBuilder, "_choose_recovery_timeout", lambda _: SHORT_WAIT)
         try:
             return run_combination(combination, directory)
         except InfrastructureError as error:
@@ -74,8 +74,7 @@ def run_broken_system(
 
 @pytest.mark.parametrize("combination", list_params(BROKEN))
 def test_broken_system_never_passes(combination: Combination, tmp_path: Path) -> None:
-    policy = SHORT_WAIT if combination.driver == "sim" else ClientPolicy()
-    run = run_broken_system(combination, tmp_path, policy)
+    run = run_broken_system(combination, tmp_path, waits_briefly=combination.driver == "sim")
     if run is None:
         return
     assert run.exit_code != EXIT_OK
@@ -88,13 +87,13 @@ def test_broken_system_never_passes(combination: Combination, tmp_path: Path) ->
     "combination", [case for case in list_combinations(BROKEN) if case.driver == "sim"], ids=str
 )
 def test_short_wait_changes_no_verdict(combination: Combination, tmp_path: Path) -> None:
-    def find_verdicts(policy: ClientPolicy) -> object:
-        run = run_broken_system(combination, tmp_path, policy)
+    def find_verdicts(*, waits_briefly: bool) -> object:
+        run = run_broken_system(combination, tmp_path, waits_briefly=waits_briefly)
         if run is None:
             return None
         return run.exit_code, {name: check.verdict for name, check in run.results.items()}
 
-    assert find_verdicts(SHORT_WAIT) == find_verdicts(ClientPolicy())
+    assert find_verdicts(waits_briefly=True) == find_verdicts(waits_briefly=False)
 
 
 @pytest.mark.parametrize("combination", list_params(CORRECT))
