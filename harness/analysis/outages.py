@@ -12,7 +12,13 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.client.served import classify_operation, is_served, may_block, was_sent
+from weaklink.harness.client.served import (
+    classify_operation,
+    is_answer,
+    is_served,
+    may_block,
+    was_sent,
+)
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op
@@ -59,7 +65,7 @@ class _OutageTracker:
             return
         self.waiting_processes.discard(op.process)
         self.last_completion = op.time
-        if self.waiting_since is not None and (op.type == OK or _is_answer(op)):
+        if self.waiting_since is not None and (op.type == OK or is_answer(op)):
             self.outages.append(Outage(self.waiting_since, op.time))
             self.waiting_since = op.time if self.waiting_processes else None
 
@@ -71,10 +77,6 @@ class _OutageTracker:
             *self.outages,
             Outage(self.waiting_since, end if self.waiting_processes else self.last_completion),
         ]
-
-
-def _is_answer(completion: Op) -> bool:
-    return is_served(completion) and was_sent(completion) and completion.code != "timeout"
 
 
 def find_longest_failure_series(
@@ -140,10 +142,10 @@ def find_longest_outage(
         is_wait = may_block(call.invoke) and (call.completion is None or is_served(call.completion))
         if not is_wait:
             kinds[call.invoke.index] = kind
-        if call.completion is not None and (not is_wait or _is_answer(call.completion)):
+        if call.completion is not None and (not is_wait or is_answer(call.completion)):
             kinds[call.completion.index] = kind
     ops = [op for op in _client_ops_by_time(history) if op.index in kinds]
-    first_answer = next((op.time for op in ops if op.type != INVOKE and _is_answer(op)), 0)
+    first_answer = next((op.time for op in ops if op.type != INVOKE and is_answer(op)), 0)
     started = min([first_answer, *(fault.start for fault in faults)])
     trackers = defaultdict(_OutageTracker, {"": _OutageTracker()})
     for op in ops:

@@ -81,6 +81,11 @@ def is_served(completion: Op) -> bool:
     return is_rejected or code == "unexplained-exception"
 
 
+def is_answer(completion: Op) -> bool:
+    """Return whether a request was sent and served, and did not end with a timeout."""
+    return is_served(completion) and was_sent(completion) and completion.code != "timeout"
+
+
 def was_sent(completion: Op) -> bool:
     """Return False if the client skipped the request, for example because it held no lock."""
     return bool(completion.code != "not-sent")

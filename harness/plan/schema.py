@@ -595,6 +595,11 @@ class Plan(PlanDocument):
         return self.rate
 
     @property
+    def listed_op_count(self) -> int | None:
+        """The length of `ops`, or None if the plan does not list its operations."""
+        return None if self.ops is None else len(self.ops)
+
+    @property
     def final_read_delay(self) -> Nanos:
         """The time between healing the last fault and the final reads."""
         return 5 * SECOND if self.recovery_time is None else self.recovery_time

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from weaklink.harness.analysis.operation_counts import OperationCounts
+from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import DisabledCheck
@@ -44,6 +45,7 @@ class RunEvidence(Struct, frozen=True):
         warnings: The warning of each check that has one, by name.
         disabled: The checks, and parts of checks, that the plan turned off.
         gaps: What should have been checked, but was not.
+        performance: The latency and throughput, by phase and operation.
     """
 
     operations: Mapping[str, OperationCounts] = {}
@@ -57,3 +59,4 @@ class RunEvidence(Struct, frozen=True):
     warnings: Mapping[str, str] = {}
     disabled: tuple[DisabledCheck, ...] = ()
     gaps: tuple[Gap, ...] = ()
+    performance: RunPerformance = RunPerformance()

@@ -69,6 +69,7 @@ class SimEndpoint:
         "last_input_seq",
         "links",
         "name",
+        "sent_count",
         "state_machine",
         "timers",
     )
@@ -85,6 +86,7 @@ class SimEndpoint:
         self.inbox: deque[tuple[NodeId | None, Any]] = deque()
         self.blocked = self.idle = False
         self.last_input_seq = 0  # The event sequence number when the last input was handled.
+        self.sent_count = 0
 
     def cancel_timers(self) -> None:
         for timer in self.timers.values():

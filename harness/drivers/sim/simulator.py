@@ -381,6 +381,7 @@ class StateMachineSimulator:
                 else:
                     link.last_arrival = arrival
                 self.message_count += 1
+                endpoint.sent_count += 1
                 self.seq = seq = self.seq + 1
                 heappush(self.queue, (arrival, seq, self.bound_deliver, link, effect.message))
             elif kind is SetTimer:
@@ -433,6 +434,7 @@ class StateMachineSimulator:
                 return  # The client has retired.
             link = endpoint.links[to] = self.network.connect(endpoint, target)
         self.message_count += 1
+        endpoint.sent_count += 1
         for arrival in self.network.arrival_times(link, self.now):
             self.schedule(arrival, self.bound_deliver, link, message)
 

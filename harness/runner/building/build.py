@@ -55,6 +55,7 @@ class RunnableTest(Struct, frozen=True):
         log_rules: What each node must not log.
         exports: See `Workload.exports`.
         health_check: Aborts the run if its operations never succeed.
+        workload_rate: See `Workload.rate`.
     """
 
     driver: Driver
@@ -66,6 +67,7 @@ class RunnableTest(Struct, frozen=True):
     log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
     health_check: OperationHealthCheck | None = None
+    workload_rate: float = 0
 
     @property
     def capabilities(self) -> DriverCapabilities:
@@ -151,6 +153,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         log_rules=_log_rules_by_node(built.plan, built.system),
         exports=built.workload.exports,
         health_check=assembler.build_health_check(built, checkers),
+        workload_rate=built.workload.rate,
     )
 
 

@@ -37,6 +37,7 @@ from weaklink.harness.runner.checking.accepted_failures import (
     mark_accepted_checks,
 )
 from weaklink.harness.runner.checking.check_suite import note_omissions
+from weaklink.harness.runner.checking.run_performance import measure_run
 from weaklink.harness.runner.driving import FinishedRun, RunStart
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.run_options import RunOptions
@@ -88,6 +89,7 @@ def build_run_result(
         package: get_declared_name(fault.name, fault.options)
         for package, fault in zip(list_package_names(plan), plan.nemesis, strict=True)
     }
+    evidence = collect_evidence(plan, history, outcomes, node_kinds)
     return replace(
         verdicts,
         results=outcomes,
@@ -105,7 +107,7 @@ def build_run_result(
         fault_overlaps=find_overlapping_faults(find_fault_intervals(history), fault_names),
         state_coverage=find_coverage_points(history),
         assertion_coverage=node_reports.assertion_coverage(history),
-        evidence=collect_evidence(plan, history, outcomes, node_kinds),
+        evidence=replace(evidence, performance=measure_run(run)),
         sections=tuple(get_report_extension(plan).collect_sections(plan, history)),
         changed_settings=(
             tuple(system.changed_settings()) if isinstance(system, ReportsSettings) else ()

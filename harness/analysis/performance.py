@@ -1,0 +1,193 @@
+"""Compute the latency, throughput and message counts of each phase and operation of a run.
+
+docs/reference/performance.md states the semantics.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from math import ceil
+
+from msgspec import Struct
+
+from weaklink.harness.analysis.phases import PhasedRequests, PhasePeriod, RequestSample
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.performance import MessageCounters, RunPhase
+from weaklink.harness.history.node_state import NodeId
+
+MIN_REQUESTS = {50: 5, 95: 20, 99: 100, 100: 1}  # What each percentile needs.
+
+
+class OperationFigures(Struct, frozen=True):
+    """The outcomes, latency and throughput of one operation, or of all, in one phase.
+
+    A request that was not served ranks as slower than all others. A percentile is None if it falls
+    on such a request, or if there are too few requests.
+
+    Attributes:
+        ok: The requests that succeeded.
+        rejected: Those that got a refusal which a healthy system can give, such as a
+            compare-and-set with the wrong value. They count as served.
+        failed: Those that had no effect because of an error.
+        timeouts: Those that timed out, or never completed.
+        unknown: Those that may have had an effect despite an error.
+        throughput: The successful completions per second.
+        request_rate: The invocations per second.
+        p50_ns: The median latency. It needs 5 requests.
+        p95_ns: The 95th percentile. It needs 20 requests.
+        p99_ns: The 99th percentile. It needs 100 requests.
+        max_ns: The highest latency.
+    """
+
+    ok: int = 0
+    rejected: int = 0
+    failed: int = 0
+    timeouts: int = 0
+    unknown: int = 0
+    throughput: float = 0.0
+    request_rate: float = 0.0
+    p50_ns: Nanos | None = None
+    p95_ns: Nanos | None = None
+    p99_ns: Nanos | None = None
+    max_ns: Nanos | None = None
+
+    @property
+    def unserved(self) -> int:
+        """The number of requests that were not served."""
+        return self.failed + self.timeouts + self.unknown
+
+    @property
+    def requests(self) -> int:
+        """The number of requests with any outcome."""
+        return self.ok + self.rejected + self.unserved
+
+
+class MessageFigures(Struct, frozen=True):
+    """The messages that were sent in a phase, including heartbeats, per successful operation.
+
+    Attributes:
+        per_operation: Those of all nodes and clients.
+        busiest_node: The replica that sent the most.
+        busiest_per_operation: Those that this replica sent.
+    """
+
+    per_operation: float
+    busiest_node: NodeId
+    busiest_per_operation: float
+
+
+class PhaseFigures(Struct, frozen=True):
+    """The performance in one phase.
+
+    Attributes:
+        duration_ns: The total length of the phase.
+        total: The figures of all operations together.
+        operations: The figures of each operation. All phases of a run have the same names.
+        messages: None unless the nodes are simulated state machines, and an operation succeeded.
+    """
+
+    duration_ns: Nanos
+    total: OperationFigures
+    operations: Mapping[str, OperationFigures]
+    messages: MessageFigures | None = None
+
+
+class ThroughputBasis(StrEnum):
+    """What a run's throughput rests on."""
+
+    MEASURED = "measured"  # A live run.
+    BUSY_CONTROLLER = "busy-controller"  # A live run in which Weaklink had no CPU time to spare.
+    BUSY_MACHINE = "busy-machine"  # A live run in which the machine had none.
+    SERVICE_TIMES = "service-times"  # A simulation with `service_times`.
+    UNLIMITED_CAPACITY = "unlimited-capacity"  # A simulation in which computing takes no time.
+
+
+class RunPerformance(Struct, frozen=True):
+    """The latency and throughput of a run, without its start-up and its final reads.
+
+    Attributes:
+        phases: The figures of "before", "during", "after" and "all", as far as the run has these
+            phases. It is empty if nothing was measured.
+        startup_ns: The length of the start-up.
+        requested_rate: The invocations per second that the plan asks for, or None if it sets no
+            limit or lists its operations.
+        basis: What the throughput rests on.
+    """
+
+    phases: Mapping[RunPhase, PhaseFigures] = {}
+    startup_ns: Nanos = 0
+    requested_rate: float | None = None
+    basis: ThroughputBasis = ThroughputBasis.MEASURED
+
+
+def measure_performance(
+    requests: PhasedRequests,
+    basis: ThroughputBasis = ThroughputBasis.MEASURED,
+    requested_rate: float | None = None,
+    counters: MessageCounters | None = None,
+) -> RunPerformance:
+    """Compute the figures of each phase that a run has."""
+    names = requests.list_operations()
+    if not names:
+        return RunPerformance(requested_rate=requested_rate, basis=basis)
+    phases = {}
+    for phase in RunPhase:
+        duration = requests.measure_duration(phase)
+        if not duration:
+            continue
+        total = requests.select(phase)
+        messages = None
+        if counters and total.successes:
+            messages = _count_messages(counters, requests.list_periods(phase), total.successes)
+        operations = {name: _summarize(requests.select(phase, name), duration) for name in names}
+        phases[phase] = PhaseFigures(duration, _summarize(total, duration), operations, messages)
+    return RunPerformance(phases, requests.periods[0].start, requested_rate, basis)
+
+
+def find_percentile(latencies: Sequence[Nanos], requests: int, percent: int) -> Nanos | None:
+    """Return a percentile by the nearest-rank method, or None as `OperationFigures` describes.
+
+    Args:
+        latencies: The sorted latencies of the requests that were served.
+        requests: The number of all requests.
+        percent: A key of `MIN_REQUESTS`.
+
+    >>> find_percentile([1, 2, 3], 6, 50), find_percentile([1, 2, 3], 7, 50)
+    (3, None)
+    """
+    rank = ceil(requests * percent / 100)
+    if requests < MIN_REQUESTS[percent] or rank > len(latencies):
+        return None
+    return latencies[rank - 1]
+
+
+def _summarize(sample: RequestSample, duration: Nanos) -> OperationFigures:
+    latencies = sorted(sample.latencies)
+    requests = sample.requests
+    return OperationFigures(
+        ok=len(latencies) - sample.rejected,
+        rejected=sample.rejected,
+        failed=sample.failed,
+        timeouts=sample.timeouts,
+        unknown=sample.unknown,
+        throughput=sample.successes * SECOND / duration,
+        request_rate=sample.invocations * SECOND / duration,
+        p50_ns=find_percentile(latencies, requests, 50),
+        p95_ns=find_percentile(latencies, requests, 95),
+        p99_ns=find_percentile(latencies, requests, 99),
+        max_ns=find_percentile(latencies, requests, 100),
+    )
+
+
+def _count_messages(
+    counters: MessageCounters, periods: Sequence[PhasePeriod], successes: int
+) -> MessageFigures:
+    def count_sent(replica: NodeId | None) -> int:
+        return sum(
+            counters.count_until(period.end, replica) - counters.count_until(period.start, replica)
+            for period in periods
+        )
+
+    busiest = max(counters.replicas, key=count_sent)
+    return MessageFigures(count_sent(None) / successes, busiest, count_sent(busiest) / successes)

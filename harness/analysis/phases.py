@@ -1,0 +1,217 @@
+"""Divide a run into phases, and assign its requests to them.
+
+docs/reference/performance.md states the semantics.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, find_fault_intervals
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.client.served import is_answer, was_sent
+from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import EVENT_LIMIT_F, FAIL, OK
+
+
+class PhasePeriod(NamedTuple):
+    """An uninterrupted part of a phase."""
+
+    phase: RunPhase
+    start: Nanos
+    end: Nanos
+
+
+class RequestSample(Struct):
+    """The requests of a phase. `OperationFigures` describes the outcomes.
+
+    Attributes:
+        latencies: The latency of each request that succeeded or was rejected, in no order.
+        invocations: The number of invocations within the phase.
+        successes: The number of successful completions within the phase.
+    """
+
+    latencies: list[Nanos] = []
+    rejected: int = 0
+    failed: int = 0
+    timeouts: int = 0
+    unknown: int = 0
+    invocations: int = 0
+    successes: int = 0
+
+    @property
+    def requests(self) -> int:
+        """The number of requests, whether or not they were served."""
+        return len(self.latencies) + self.failed + self.timeouts + self.unknown
+
+    def add_unsuccessful(self, call: Call) -> None:
+        """Add a request that did not complete ok."""
+        completion = call.completion
+        if completion is None or completion.code == "timeout":
+            self.timeouts += 1
+        elif completion.type != FAIL:
+            self.unknown += 1
+        elif is_answer(completion):
+            self.rejected += 1
+            self.latencies.append(completion.time - call.invoke.time)
+        else:
+            self.failed += 1
+
+    def extend(self, other: RequestSample) -> None:
+        """Add all requests of another sample."""
+        self.latencies += other.latencies
+        self.rejected += other.rejected
+        self.failed += other.failed
+        self.timeouts += other.timeouts
+        self.unknown += other.unknown
+        self.invocations += other.invocations
+        self.successes += other.successes
+
+
+class PhasedRequests(Struct, frozen=True):
+    """The measured part of a run.
+
+    Attributes:
+        periods: Consecutive periods, from the end of the start-up to the end of the workload.
+        samples: The requests by phase and operation. There is no entry for `RunPhase.ALL`.
+    """
+
+    periods: Sequence[PhasePeriod] = ()
+    samples: Mapping[RunPhase, Mapping[str, RequestSample]] = {}
+
+    def list_periods(self, phase: RunPhase) -> list[PhasePeriod]:
+        """Return the periods of which a phase consists."""
+        return [period for period in self.periods if phase in (period.phase, RunPhase.ALL)]
+
+    def measure_duration(self, phase: RunPhase) -> Nanos:
+        """Return the total length of a phase, or 0 if the run does not have it."""
+        return sum(period.end - period.start for period in self.list_periods(phase))
+
+    def list_operations(self) -> list[str]:
+        """Return the sorted names of the operations of all phases."""
+        return sorted({name for by_name in self.samples.values() for name in by_name})
+
+    def select(self, phase: RunPhase, operation: str | None = None) -> RequestSample:
+        """Return a phase's requests of one operation, or else of all."""
+        selected = RequestSample()
+        for sample_phase, by_name in self.samples.items():
+            if phase not in (sample_phase, RunPhase.ALL):
+                continue
+            for name, sample in by_name.items():
+                if operation in (name, None):
+                    selected.extend(sample)
+        return selected
+
+
+def split_into_phases(
+    history: History, time_limit: Nanos, listed_ops: int | None = None
+) -> PhasedRequests:
+    """Find the phases of a run and their requests, without the start-up and the final reads.
+
+    Args:
+        history: The history of the run.
+        time_limit: The plan's time limit.
+        listed_ops: The length of the plan's `ops`, if it has that key.
+    """
+    faults = find_disturbed_periods(history)
+    end = min([time_limit, *(op.time for op in history.observations(EVENT_LIMIT_F))])
+    if faults:  # After a slow start-up, faults and clients continue beyond the time limit.
+        end = max(end, faults[-1][0])
+        faults += [(fault.start, fault.end) for fault in find_fault_intervals(history)]
+
+    calls = [call for call in history.calls[:listed_ops] if call.invoke.time < end]
+    if not calls:
+        return PhasedRequests()
+    last_activity = max(
+        history.end_time if call.completion is None else call.completion.time for call in calls
+    )
+    start = min([_find_startup_end(calls), *(fault_start for fault_start, _ in faults)])
+    periods = _divide_time(start, min(end, last_activity), faults)
+    if not periods:
+        return PhasedRequests()
+    return PhasedRequests(periods, _assign_requests(calls, periods))
+
+
+def _find_startup_end(calls: Sequence[Call]) -> Nanos:
+    """Return when the first request was served, or 0 if none was."""
+    first: Nanos | None = None
+    for call in calls:
+        if first is not None and call.invoke.time >= first:
+            break
+        is_earlier = first is None or call.end_time < first
+        if is_earlier and call.completion is not None and is_answer(call.completion):
+            first = call.end_time
+    return first or 0
+
+
+def _divide_time(
+    start: Nanos, end: Nanos, faults: Iterable[tuple[Nanos, Nanos]]
+) -> list[PhasePeriod]:
+    """Divide the time from `start` to `end` into periods with and without faults."""
+    periods = []
+    quiet_phase = RunPhase.BEFORE
+    time = start
+    for fault_start, fault_end in sorted(faults):
+        periods.append(PhasePeriod(quiet_phase, time, min(fault_start, end)))
+        periods.append(PhasePeriod(RunPhase.DURING, max(time, fault_start), min(fault_end, end)))
+        quiet_phase = RunPhase.AFTER
+        time = max(time, fault_end)
+    periods.append(PhasePeriod(quiet_phase, time, end))
+
+    merged: list[PhasePeriod] = []
+    for period in periods:
+        if period.start >= period.end:
+            continue
+        if merged and merged[-1].phase is period.phase:
+            merged[-1] = merged[-1]._replace(end=period.end)
+        else:
+            merged.append(period)
+    return merged
+
+
+def _assign_requests(
+    calls: Sequence[Call], periods: Sequence[PhasePeriod]
+) -> dict[RunPhase, dict[str, RequestSample]]:
+    """Group the requests by phase and operation. One that overlaps a fault counts as `DURING`."""
+    samples: dict[RunPhase, dict[str, RequestSample]] = {
+        period.phase: defaultdict(RequestSample) for period in periods
+    }
+    by_period = [samples[period.phase] for period in periods]
+    starts = [period.start for period in periods]
+    end = periods[-1].end
+    for call in calls:
+        name = call.invoke.f
+        completion = call.completion
+        is_ok = completion is not None and completion.type == OK
+        if not is_ok and not was_sent(call.last_op):
+            continue
+        invoked_at = call.invoke.time
+        completed_at = end if completion is None else completion.time
+        first = bisect_right(starts, invoked_at) - 1  # It is -1 during the start-up.
+        last = bisect_right(starts, completed_at) - 1
+
+        if first < last and _has_fault(periods[max(first, 0) : last + 1]):
+            sample = samples[RunPhase.DURING][name]
+        elif first >= 0:
+            sample = by_period[first][name]
+        else:
+            continue
+        if first >= 0:
+            by_period[first][name].invocations += 1
+        if not is_ok:
+            sample.add_unsuccessful(call)
+            continue
+        sample.latencies.append(completed_at - invoked_at)
+        if completed_at <= end:
+            by_period[last][name].successes += 1
+    return samples
+
+
+def _has_fault(periods: Sequence[PhasePeriod]) -> bool:
+    return any(period.phase is RunPhase.DURING for period in periods)
