@@ -16,6 +16,7 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.injection.triggers import ScheduleOptions, trigger_verb
 from weaklink.nemesis import clock, disk, membership, network, process, rolling_restart, target
 from weaklink.nemesis.leadership import TransferOptions
+from weaklink.nemesis.links import LinkResolver, is_shape
 from weaklink.nemesis.options import FaultOptions
 
 _KEYWORDS = {
@@ -37,6 +38,12 @@ _SHAPES = {
     "bridge": "split the nodes into two random halves, with one node that still reaches both",
     "one-way": "drop either all messages to a random node, or all messages from it",
 }
+_PAIR_TEMPLATES = {
+    "both": "between {0} and {1}",
+    "outbound": "from {0} to {1}",
+    "inbound": "from {1} to {0}",
+}
+_PREPOSITIONS = {"both": "to and from", "outbound": "from", "inbound": "to"}
 
 
 class FaultDescriber:
@@ -128,16 +135,32 @@ class FaultDescriber:
         return f"This lasts {length}."
 
     def _describe_action(self, options: FaultOptions, spec: Any) -> str:
-        if isinstance(options, network.LinkFaultOptions) and options.links:
-            pairs = [f"between {self._describe_nodes(list(link))}" for link in options.links]
-            subject = f"the traffic {join_with_conjunction(pairs, 'and')}"
-        elif isinstance(options, network.PartitionOptions):
-            return self._describe_partition(spec, options.direction)
-        elif isinstance(options, network.PacketOptions):
-            subject = f"the traffic to and from {self._describe_nodes(spec)}"
-        else:
-            subject = self._describe_nodes(spec)
-        return _describe_effect(options, subject)
+        if not isinstance(options, network.LinkFaultOptions):
+            return _describe_effect(options, self._describe_nodes(spec))
+        direction = options.direction or "both"
+        has_pairs = options.links or (options.groups and direction != "both")
+        if isinstance(options, network.PartitionOptions) and not has_pairs:
+            return self._describe_partition(spec, direction)
+        traffic = self._describe_links(options.create_resolver(), spec)
+        return _describe_effect(options, f"the traffic {traffic}")
+
+    def _describe_links(self, resolver: LinkResolver, spec: Any) -> str:
+        """Return a phrase such as "from n1 to n2" for the links that `resolver` selects."""
+        selector = resolver.selector
+        template = _PAIR_TEMPLATES[selector.direction or "both"]
+        if selector.links:
+            pairs = [template.format(*map(self._describe_nodes, pair)) for pair in selector.links]
+            return join_with_conjunction(pairs, "and")
+        if selector.groups:
+            first, *rest = (f"({self._describe_nodes(group)})" for group in selector.groups)
+            return template.format(first, " and ".join(rest))
+        if isinstance(spec, dict):
+            pairs = [f"from {self._describe_nodes(spec[node])} to {node}" for node in spec]
+            return join_with_conjunction(pairs, "and")
+        if is_shape(spec):
+            return f"on the links that the partition `{spec}` would cut"
+        preposition = _PREPOSITIONS[selector.direction or resolver.target_direction]
+        return f"{preposition} {self._describe_nodes(spec)}"
 
     def _describe_partition(self, spec: Any, direction: str) -> str:
         if target.has_form(spec, target.GROUPS):
@@ -152,7 +175,7 @@ class FaultDescriber:
             return f"drop the messages from all other nodes to {self._describe_nodes(spec)}"
         if direction == "outbound":
             return f"drop the messages from {self._describe_nodes(spec)} to all other nodes"
-        if keyword == "majority":  # As in `PartitionNemesis`, the smaller side is the isolated one.
+        if keyword == "majority":  # As in `LinkResolver`, the smaller side is the isolated one.
             spec = spec.removesuffix("majority") + "minority"
         return f"cut off {self._describe_nodes(spec)} from all other nodes"
 
@@ -215,18 +238,29 @@ def _list_remarks(options: FaultOptions) -> list[str]:
     if isinstance(options, membership.KillOptions):
         data = "an empty disk" if options.wipe or options.silent_wipe else "its data"
         return [f"Afterwards, each killed node restarts with {data}."]
-    if isinstance(options, network.PacketOptions) and not options.links:
-        if options.clients is False:
-            return ["The traffic of clients is not affected."]
-        return ["The traffic of clients is affected too, unless you set `clients: false`."]
-    if not isinstance(options, network.PartitionOptions) or options.links:
-        return []
-    if options.clients:
-        return ["Clients cannot reach the isolated nodes either."]
+    if isinstance(options, network.LinkFaultOptions) and not options.links:
+        return _describe_clients(options)
+    return []
+
+
+def _describe_clients(options: network.LinkFaultOptions) -> list[str]:
+    """Say whether a network fault affects the clients, unless it names them."""
     names = [name for _, name in target.names_with_paths(options.effective_targets())]
-    if options.groups and target.OTHERS not in names:
-        return ["Clients, and nodes that are in no group, still reach every node."]
-    return [] if CLIENTS in names else ["Clients still reach every node."]
+    if options.clients and options.direction not in (UNSET, "both"):
+        return ["The traffic of clients in that direction is affected too."]
+    if CLIENTS in names and not options.clients:
+        return []
+    if isinstance(options, network.PartitionOptions):
+        if options.clients:
+            return ["Clients cannot reach the isolated nodes either."]
+        if options.groups and target.OTHERS not in names:
+            return ["Clients, and nodes that are in no group, still reach every node."]
+        return ["Clients still reach every node."]
+    if options.create_resolver().may_select_clients():
+        return ["The traffic of clients is affected too, unless you set `clients: false`."]
+    if options.groups:
+        return ["The traffic of clients is not affected, unless you add `clients` to a group."]
+    return ["The traffic of clients is not affected."]
 
 
 def _describe_trigger(schedule: ScheduleOptions) -> str:

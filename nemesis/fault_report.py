@@ -75,7 +75,7 @@ def complete_start(
         skip_reason: Why the fault was skipped, if no action gives a reason.
         evidence: Counts that show the fault's effect. The default is the sum over `results`.
         blocked: Maps each node to the nodes whose messages it drops.
-        groups: The nodes of each group, for a partition with `groups`.
+        groups: The nodes of each group, for a network fault with `groups`.
         max_link_delay: See `FaultReport`.
     """
     applied = any(result.applied for result in results)

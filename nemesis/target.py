@@ -37,7 +37,7 @@ SINGLE_NODE_TARGETS = (*ROLE_TARGETS, "one")
 _KEYWORDS = (*ROLE_TARGETS, *COUNT_TARGETS, TRIGGER_NODE)
 ONE_OF = "one_of"
 TOGETHER = "together"
-GROUPS = "groups"  # The option of a partition that lists its groups.
+GROUPS = "groups"  # The option of a network fault that lists its groups.
 OTHERS = "others"  # In `groups`, all nodes that no other entry selects.
 
 
@@ -100,16 +100,16 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
 
 
 def find_group_errors(groups: Sequence[str | list[str]]) -> Iterator[OptionError]:
-    """Yield the errors in the `groups` of a partition, such as a node that is in two of them."""
+    """Yield the errors in the `groups` of a network fault, such as a node that is in two."""
     for index, group in enumerate(groups):
         if not group:
             yield OptionError((GROUPS, index), "expected at least one node")
     names = [name for _, name in names_with_paths(groups)]
     if repeated := [name for name in names if is_node_name(name) and names.count(name) > 1]:
-        message = f"{repeated[0]} appears twice. To keep it connected to all groups, leave it out"
+        message = f"{repeated[0]} appears twice. To leave its links unaffected, omit it"
         yield OptionError((GROUPS,), message)
         return
-    for error in _check_group((), names, (*_KEYWORDS, OTHERS), ()):
+    for error in _check_group((), names, (*_KEYWORDS, OTHERS, CLIENTS), ()):
         yield OptionError((GROUPS,), error.message, error.code)
 
 
@@ -138,7 +138,7 @@ def _check_keyword(
     """
     if keyword not in keywords and not is_node_name(keyword):
         hint = suggest_spelling(keyword, set(keywords))
-        if find_suggestion(keyword, [CLIENTS]):
+        if CLIENTS not in keywords and find_suggestion(keyword, [CLIENTS]):
             hint = (
                 "a target is a node. To cut clients off, partition `links: [[clients, n1]]`. To "
                 "pause or crash the clients of a workload such as `lock`, give the workload a "
@@ -291,7 +291,7 @@ def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[Opti
     """
     if isinstance(targets, str):
         yield path, targets
-    elif isinstance(targets, list):
+    elif isinstance(targets, list | tuple):
         for index, entry in enumerate(targets):
             yield from names_with_paths(entry, (*path, index))
     elif isinstance(targets, dict):
@@ -345,7 +345,7 @@ def to_explicit_form(targets: Any) -> Any:
 
 
 def list_groups(target: Mapping[str, Any]) -> list[list[str]]:
-    """Return the entries of each group of a partition. A plan may write a single one bare."""
+    """Return the entries of each of the `groups`. A plan may write a single one bare."""
     return [[group] if isinstance(group, str) else group for group in target[GROUPS]]
 
 
@@ -485,6 +485,8 @@ def _resolve_entry(
     rng: Random,
     eligible: Sequence[NodeId] | None,
 ) -> Sequence[NodeId]:
+    if name == CLIENTS:
+        return [CLIENTS]
     service, keyword = split_service(name)
     if service:
         view = view.for_service(service)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from random import Random
-from typing import Annotated, Any
+from collections.abc import Iterator
+from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
@@ -13,12 +12,11 @@ from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
-from weaklink.harness.contracts.nemesis import CLIENTS, CONNECTIONS, Action, ClusterView, HealLinks
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
-from weaklink.nemesis import target
+from weaklink.harness.contracts.nemesis import CONNECTIONS, Action, DirectedLink, HealLinks
+from weaklink.harness.injection.link_selector import extract_selector
+from weaklink.nemesis.links import LinkResolver, SelectedLinks
 from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
-from weaklink.nemesis.options import FaultDefinition, NodeTargets
+from weaklink.nemesis.options import FaultDefinition
 
 DEFAULT_STATUS = 503
 DEFAULT_DELAY = SECOND
@@ -29,39 +27,21 @@ _DELAYS = (StepEffect.DELAY_REPLY, StepEffect.HOLD)
 
 
 class HttpNemesis(LinkNemesis):
-    """Disrupts the HTTP requests on given links, or else those that the targets receive.
-
-    Args:
-        action: The fault, without a tag. If it has no links, each operation's target selects them.
-        clients: Whether the requests to the targets include those from the clients.
-    """
+    """Applies `action` to the HTTP requests on the selected links."""
 
     kind = "http"
     required_actions: frozenset[type] = frozenset({DisruptRequests, HealLinks})
     disturbs = frozenset({CONNECTIONS})
 
-    def __init__(self, action: DisruptRequests, *, clients: bool) -> None:
-        super().__init__()
+    def __init__(self, resolver: LinkResolver, action: DisruptRequests) -> None:
+        super().__init__(resolver)
         self._action = action
-        self._clients = clients
 
-    def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Return the action that starts the fault, or nothing if no link is selected."""
-        nodes: tuple[NodeId, ...] = ()
-        links = self._action.links
-        if not links:
-            nodes, _ = target.select_nodes(op, view, rng)
-            sources = [*view.nodes, *view.managers]
-            if self._clients:
-                sources.append(CLIENTS)
-            links = tuple((source, node) for node in nodes for source in sources if source != node)
-        if not links:
-            return []
-        pairs = dict.fromkeys(" - ".join(sorted(link)) for link in links)
-        scope = " ".join(nodes) or ", ".join(pairs)
-        self._targets = nodes
-        self._description = f"{scope}: {_describe_effect(self._action)}"
-        return [replace(self._action, tag=tag, links=links)]
+    def _make_action(self, tag: str, links: tuple[DirectedLink, ...]) -> Action:
+        return replace(self._action, tag=tag, links=links)
+
+    def _describe(self, selected: SelectedLinks) -> str:
+        return f"{selected.description}: {_describe_effect(self._action)}"
 
 
 def _describe_effect(action: DisruptRequests) -> str:
@@ -84,7 +64,6 @@ class HttpFaultOptions(LinkFaultOptions):
     """Fail or delay HTTP requests. The default is to respond to all of them with status 503.
 
     Attributes:
-        targets: The nodes whose incoming requests are affected, as for other faults.
         effect: `error` responds with a status and `reset` resets the connection, both without
             forwarding the request. `hold` holds the request back, and `delay-reply` the response.
             `lose-reply` lets the server process the request, and resets the connection instead of
@@ -98,7 +77,6 @@ class HttpFaultOptions(LinkFaultOptions):
         count: Affect at most this many requests each time that the fault starts.
     """
 
-    targets: NodeTargets | UnsetType = UNSET
     effect: StepEffect | UnsetType = UNSET
     status: Annotated[int, Meta(ge=400, le=599)] | UnsetType = UNSET
     delay: PositiveDuration | UnsetType = UNSET
@@ -110,9 +88,6 @@ class HttpFaultOptions(LinkFaultOptions):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each invalid or conflicting option of an HTTP fault."""
         yield from super().find_errors()
-        yield from self._check_links(self.targets)
-        if self.targets is not UNSET:
-            yield from target.find_errors(self.targets)
         effect = self.effective_effect()
         if effect not in REPEATABLE_EFFECTS:
             message = f"`{effect}` starts at one request: use a `step` fault"
@@ -128,34 +103,30 @@ class HttpFaultOptions(LinkFaultOptions):
             message = f"expected a path without a query, such as /orders/*, got {self.path!r}"
             yield OptionError(("path",), message)
         status = self.status or DEFAULT_STATUS
-        if status < 500 and status not in TRANSIENT_STATUSES and self._affects_clients():
+        is_answer = status < 500 and status not in TRANSIENT_STATUSES
+        if is_answer and self.create_resolver().may_select_clients():
             message = (
                 f"a client would take {status} for the system's answer: use 408, 429 or 5xx, or "
                 "exclude the clients with `links` or `clients: false`"
             )
             yield OptionError(("status",), message, OptionCode.CONFLICT)
 
-    def _affects_clients(self) -> bool:
-        if self.links is UNSET:
-            return self.clients is not False
-        return any(CLIENTS in link for link in self.links)
+    def create_resolver(self) -> LinkResolver:
+        """Return a resolver that by default selects the requests which the targets receive."""
+        return LinkResolver(extract_selector(self), target_direction="inbound")
 
     def effective_effect(self) -> StepEffect:
         """Return the `effect` option, or else the effect that the other options imply."""
         is_delay = self.delay is not UNSET and self.status is UNSET
         return self.effect or (StepEffect.DELAY_REPLY if is_delay else StepEffect.ERROR)
 
-    def effective_targets(self) -> Any:
-        """Return what the fault targets: its `links` as text, or else its `targets` option."""
-        return self._links_or_targets(self.targets)
-
 
 def build_request_action(options: HttpFaultOptions) -> DisruptRequests:
-    """Return the action that the options describe, without a tag."""
+    """Return the action that the options describe, without a tag and links."""
     effect = options.effective_effect()
     return DisruptRequests(
         tag="",
-        links=tuple(options.directed_links()),
+        links=(),
         effect=effect,
         error=str(options.status or DEFAULT_STATUS) if effect.is_error else "",
         delay=(options.delay or DEFAULT_DELAY) if effect in _DELAYS else 0,
@@ -168,5 +139,5 @@ def build_request_action(options: HttpFaultOptions) -> DisruptRequests:
 
 def http_fault(options: HttpFaultOptions) -> FaultDefinition:
     """Define the `http` fault, which fails or delays individual HTTP requests."""
-    nemesis = HttpNemesis(build_request_action(options), clients=options.clients is not False)
+    nemesis = HttpNemesis(options.create_resolver(), build_request_action(options))
     return FaultDefinition(nemesis, "start-http", "stop-http")

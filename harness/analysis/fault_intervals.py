@@ -51,7 +51,7 @@ class NemesisEvent(Struct, frozen=True):
         delay: How long the operation waited.
         delayed_by: The package that it last waited for, "" for its own, or `KILL_POINT`.
         remaining: The nodes that a rolling fault has yet to reach.
-        groups: For a partition with `groups`, the nodes of each group.
+        groups: For a network fault with `groups`, the nodes of each group.
         holds_for: The longest time for which the fault holds a message or a sync.
     """
 
@@ -104,7 +104,7 @@ class FaultInterval(Struct, frozen=True):
         short_labels: Alternatives to `label` for narrow spaces, longest first.
         is_permanent: Whether the fault is a change that was never undone, such as an upgrade. The
             interval is then the time that it took to apply.
-        groups: For a partition with `groups`, the nodes of each group.
+        groups: For a network fault with `groups`, the nodes of each group.
         holds_for: The longest time for which the fault holds a message or a sync.
     """
 

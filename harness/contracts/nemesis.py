@@ -604,14 +604,14 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         description: A short description, such as "[n1] | [n2 n3]".
         reason: Why the fault was skipped.
         evidence: The combined evidence of the actions.
-        blocked: For a partition that does not have two sides, maps each node to the nodes from
-            which it receives nothing.
+        blocked: For a partition or a shape that does not have two sides, maps each node to the
+            senders whose messages to it are affected.
         max_link_delay: For a network fault that neither loses nor reorders messages between nodes,
             the longest delay that it adds to them, in nanoseconds.
         remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
         delay: How long the operation waited, in nanoseconds.
         delayed_by: The package that it last waited for, or else `KILL_POINT`.
-        groups: For a partition with `groups`, the nodes of each group.
+        groups: For a network fault with `groups`, the nodes of each group.
         holds_for: The longest time for which the fault holds a message or a sync, in nanoseconds.
             Healing the fault does not release them.
     """

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from string import digits
 from textwrap import shorten
+from typing import Any
 
 from msgspec.structs import astuple
 
@@ -79,7 +80,7 @@ def _count_faults(
 ) -> tuple[FaultCount, ...]:
     """Count the faults by name and target, in the order of their first occurrence."""
     links = {
-        package: " ".join(f"{left}<->{right}" for left, right in spec.options["links"])
+        package: _describe_links(spec.options)
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
         if spec.name in ("partition", "packet", "slow", "http", "reset")
         and spec.options.get("links")
@@ -106,9 +107,14 @@ def _count_faults(
     )
 
 
+def _describe_links(options: Mapping[str, Any]) -> str:
+    arrow = {"both": "<->", "outbound": "->", "inbound": "<-"}[options.get("direction", "both")]
+    return " ".join(f"{left}{arrow}{right}" for left, right in options["links"])
+
+
 def _describe_affected(fault: FaultInterval, node_kinds: Mapping[str, str]) -> str:
     kinds = {node: node_kinds.get(node.rstrip(digits)) for node in fault.nodes}
-    if fault.kind not in ("partition", "packet", "clock"):
+    if fault.kind not in ("partition", "packet", "clock") and not fault.groups:
         return "+".join(f"{node} ({kind})" if kind else node for node, kind in kinds.items())
     detail = fault.detail.replace(": ", " with ")  # As in "n1 with loss 10%".
     remarks = ", ".join(f"{node} is a {kind}" for node, kind in kinds.items() if kind)

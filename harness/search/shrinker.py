@@ -904,7 +904,8 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
             if name in active:  # The previous stop had nothing to heal.
                 faults.append(_make_explicit_fault(entries[name], active.pop(name), start))
             requested = requested_targets.get(name)
-            if requested in LEADING_ROLES:
+            is_grudge = isinstance(requested, dict) and "groups" not in requested
+            if is_grudge or requested in LEADING_ROLES:
                 targets = {"targets": requested}
             else:
                 targets = _extract_targets(entries[name], op.value)
@@ -955,7 +956,7 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
     if "not_before" not in entry.options:
         return {}
     not_before = max(_fault_start(entry), _floor_to_ms(trigger_time - TRIGGER_SLACK))
-    if get_targets(entry.options) == TRIGGER_NODE:
+    if "links" not in entry.options and get_targets(entry.options) == TRIGGER_NODE:
         options["targets"] = TRIGGER_NODE
     return {**options, "not_before": serialize_duration(not_before)}
 
@@ -966,6 +967,6 @@ def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, 
         return {}
     if groups := report.get("groups"):
         return {"groups": [list(group) for group in groups]}
-    if (blocked := report.get("blocked")) and "direction" not in entry.options:
+    if (blocked := report.get("blocked")) and entry.options.get("direction", "both") == "both":
         return {"targets": {node: list(sources) for node, sources in blocked.items()}}
     return {"targets": to_explicit_form(list(report["targets"]))} if report.get("targets") else {}

@@ -25,7 +25,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.plan.yaml_source import PlanNode
 from weaklink.harness.runner.building.components import system_factory
 from weaklink.nemesis import target
-from weaklink.nemesis.network import PARTITION_SHAPES
+from weaklink.nemesis.links import PARTITION_SHAPES
 
 # Other tools, such as Toxiproxy, take these in milliseconds.
 _LATENCY_KEYS = ("delay", "jitter", "latency")

@@ -286,12 +286,26 @@ def check_fault(
             message = f"{fault.name} is unavailable: {unsupported[0]}"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
 
+    if isinstance(system, StdioSystem) and fault.options.get("duplicate"):
+        yield from _check_duplicated_requests(path, nemesis)
+
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
     target_errors = list(_check_targets(path, fault, nemesis, system))
     yield from target_errors
     if not (target_errors or missing):
         yield from _check_majority_survives(path, fault, system)
+
+
+def _check_duplicated_requests(path: OptionPath, nemesis: Nemesis) -> Iterator[OptionError]:
+    from weaklink.nemesis.network import LinkNemesis
+
+    if isinstance(nemesis, LinkNemesis) and nemesis.resolver.may_select_clients():
+        message = (
+            "client requests must not be duplicated: set `clients: false`, or leave the clients "
+            "out of `groups` and `links`"
+        )
+        yield OptionError((*path, "duplicate"), message, OptionCode.CONFLICT)
 
 
 def _check_majority_survives(
@@ -319,7 +333,7 @@ def _check_targets(
 ) -> Iterator[OptionError]:
     """Yield an error for each fault target with an unknown role or service, or too many nodes."""
     from weaklink.nemesis import target
-    from weaklink.nemesis.network import cuts_any_link
+    from weaklink.nemesis.network import LinkNemesis
 
     all_nodes = all_node_ids(system)
     services = system.services
@@ -340,8 +354,6 @@ def _check_targets(
     selectors = dict.fromkeys(
         selector for group in groups for selector in group if not target.is_node_name(selector)
     )
-    is_partition = fault.name == "partition" and "links" not in fault.options
-    cuts_clients = bool(fault.options.get("clients"))
     for index, qualified in enumerate((*alternatives, *selectors)):
         service, selector = target.split_service(qualified)
         target_path = next(
@@ -369,9 +381,9 @@ def _check_targets(
             message = "`quorum-safe` requires at least 3 nodes"
             yield OptionError(target_path, message, OptionCode.CONFLICT)
         elif (
-            is_partition
+            isinstance(nemesis, LinkNemesis)
             and index < len(alternatives)
-            and not cuts_any_link(selector, nodes, others, clients=cuts_clients)
+            and not nemesis.resolver.has_other_side(selector, nodes, others)
         ):
             message = (
                 f"{selector!r} cuts no link: there is no node on the other side of the partition"
@@ -447,10 +459,6 @@ def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
         message = f"{nodes} can run only on this machine: use `hosts: local`"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     for path, fault, kind in iter_known_faults(plan):
-        options = fault.options
-        if options.get("duplicate") and options.get("clients", "links" not in options):
-            message = "client requests must not be duplicated: set `clients: false`"
-            yield OptionError((*path, "duplicate"), message, OptionCode.CONFLICT)
         if kind in ("clock", "disk"):
             message = (
                 f"{system.name!r} does not support {fault.name}, only network and process faults"

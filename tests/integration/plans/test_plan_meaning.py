@@ -34,7 +34,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrinker import extract_applied_faults
-from weaklink.nemesis.network import PartitionNemesis, PartitionOptions, partition_fault
+from weaklink.nemesis.network import PartitionOptions, partition_fault
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]
 
@@ -140,7 +140,7 @@ def test_groups_cut_exactly_the_links_between_them(seeds: Seeds) -> None:
         groups = [[node for node in nodes if label_of[node] == label] for label in range(3)]
         written = groups if None in labels else ["others", *groups[1:]]
         start = invoke("start-partition", {"package": "p", "targets": {"groups": written}})
-        (action,) = PartitionNemesis().plan_actions(start, view, rng)
+        (action,) = partition_fault(PartitionOptions()).nemesis.plan_actions(start, view, rng)
         expected = {
             (first, second)
             for first, second in permutations(nodes, 2)

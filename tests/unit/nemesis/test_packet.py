@@ -14,6 +14,10 @@ from weaklink.nemesis.network import PacketNemesis, PacketOptions
 DELAY_SHAPE = {"delay": 50 * MS, "jitter": 10 * MS}
 
 
+def make_nemesis(effects, **selector) -> PacketNemesis:
+    return PacketNemesis(PacketOptions(**selector).create_resolver(), effects)
+
+
 def start_packet_fault(fault: PacketNemesis, targets, cluster: FakeFaultCluster) -> ShapeLinks:
     cluster.inject_fault(fault, "start-packet", targets)
     (action,) = cluster.actions
@@ -23,7 +27,7 @@ def start_packet_fault(fault: PacketNemesis, targets, cluster: FakeFaultCluster)
 
 def test_delay_covers_all_links_of_target_in_both_directions():
     cluster = FakeFaultCluster(3, managers=1, roles={"n2": Role("middle", 1)})
-    action = start_packet_fault(PacketNemesis(DELAY_SHAPE), "middle", cluster)
+    action = start_packet_fault(make_nemesis(DELAY_SHAPE), "middle", cluster)
     others = ["n1", "n3", "m1", CLIENTS]
     assert set(action.links) == {("n2", other) for other in others} | {
         (other, "n2") for other in others
@@ -42,20 +46,20 @@ def test_delay_covers_all_links_of_target_in_both_directions():
     ],
 )
 def test_report_bounds_the_delay_between_nodes_only_if_messages_arrive(effects, source, expected):
-    fault = PacketNemesis(effects, links=[(source, "n1")])
+    fault = make_nemesis(effects, links=[(source, "n1")])
     assert FakeFaultCluster(3).inject_fault(fault, "start-packet").max_link_delay == expected
 
 
 def test_client_links_can_be_excluded():
     action = start_packet_fault(
-        PacketNemesis(DELAY_SHAPE, clients=False), ["n1"], FakeFaultCluster(3)
+        make_nemesis(DELAY_SHAPE, clients=False), ["n1"], FakeFaultCluster(3)
     )
     assert set(action.links) == {("n1", "n2"), ("n2", "n1"), ("n1", "n3"), ("n3", "n1")}
 
 
 def test_target_all_lists_every_link_once():
     action = start_packet_fault(
-        PacketNemesis(DELAY_SHAPE, clients=False), "all", FakeFaultCluster(3)
+        make_nemesis(DELAY_SHAPE, clients=False), "all", FakeFaultCluster(3)
     )
     assert len(action.links) == len(set(action.links)) == 6
 
@@ -72,7 +76,7 @@ def test_explicit_links_are_affected_in_both_directions():
 
 def test_report_has_description_and_evidence():
     cluster = FakeFaultCluster(3)
-    fault = PacketNemesis({**DELAY_SHAPE, "loss": 0.1, "reorder": 0.25})
+    fault = make_nemesis({**DELAY_SHAPE, "loss": 0.1, "reorder": 0.25})
     installed = cluster.inject_fault(fault, "start-packet", ["n2"])
     assert installed.description == "n2: delay 50 ms ± 10 ms, loss 10%, reorder 25%"
     healed = cluster.inject_fault(fault, "stop-packet")
@@ -115,7 +119,7 @@ def test_invalid_option_is_rejected(options, path, code):
 
 def test_target_is_resolved_when_the_fault_begins():
     cluster = FakeFaultCluster(3, roles={"n1": Role("leader", 1)}, seed=2)
-    fault = PacketNemesis(DELAY_SHAPE)
+    fault = make_nemesis(DELAY_SHAPE)
     assert cluster.inject_fault(fault, "start-packet", "leader").targets == ("n1",)
     cluster.inject_fault(fault, "stop-packet")
     cluster.roles["n3"] = Role("leader", 2)

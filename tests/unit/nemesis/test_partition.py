@@ -7,9 +7,8 @@ from collections.abc import Mapping
 import pytest
 from hypothesis import given, strategies as st
 
-from tests.support.fakes.nemesis_cluster import FakeFaultCluster
+from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, Role
-from weaklink.nemesis.network import PartitionNemesis
 
 ROLES = {"n1": Role("leader", 3), "n2": Role("follower", 3), "n3": Role("follower", 3)}
 
@@ -19,7 +18,8 @@ def start_partition(
 ) -> tuple[FakeFaultCluster, set, str]:
     """Start a partition, and return the cluster, the cut links and the partition's description."""
     cluster = FakeFaultCluster(nodes, managers, roles, seed)
-    report = cluster.inject_fault(PartitionNemesis(clients=clients), "start-partition", targets)
+    nemesis = make_fault_package("partition", clients=clients).nemesis
+    report = cluster.inject_fault(nemesis, "start-partition", targets)
     links = {
         link for action in cluster.actions if isinstance(action, DropLinks) for link in action.links
     }
@@ -142,7 +142,7 @@ def test_explicit_grudge_is_applied_exactly():
 def test_completion_lists_blocked_nodes_unless_there_are_two_sides():
     one_way, two_sides = (
         FakeFaultCluster(3, 0, ROLES, 1)
-        .inject_fault(PartitionNemesis(), "start-partition", targets)
+        .inject_fault(make_fault_package("partition").nemesis, "start-partition", targets)
         .blocked
         for targets in ({"n1": ["n2"], "n3": ["n1", "n2"]}, ["n1"])
     )
@@ -168,7 +168,9 @@ def test_clients_keep_their_links_by_default():
 )
 def test_impossible_partition_is_skipped_with_reason(targets, nodes, reason):
     cluster = FakeFaultCluster(nodes)
-    report = cluster.inject_fault(PartitionNemesis(), "start-partition", targets)
+    report = cluster.inject_fault(
+        make_fault_package("partition").nemesis, "start-partition", targets
+    )
     assert (report.state, report.targets, report.description) == ("skipped", (), "")
     assert reason in report.reason
     assert not cluster.link_faults
@@ -176,7 +178,7 @@ def test_impossible_partition_is_skipped_with_reason(targets, nodes, reason):
 
 def test_partition_heals_once_and_reports_evidence():
     cluster = FakeFaultCluster(3)
-    fault = PartitionNemesis()
+    fault = make_fault_package("partition").nemesis
     assert cluster.inject_fault(fault, "start-partition", "one").state == "installed"
     healed = cluster.inject_fault(fault, "stop-partition")
     assert (healed.state, healed.evidence) == ("healed", {"dropped": 3}) and healed.targets
@@ -186,7 +188,7 @@ def test_partition_heals_once_and_reports_evidence():
 
 def test_second_start_is_skipped_while_partition_is_active():
     cluster = FakeFaultCluster(3)
-    fault = PartitionNemesis()
+    fault = make_fault_package("partition").nemesis
     cluster.inject_fault(fault, "start-partition", "one")
     second = cluster.inject_fault(fault, "start-partition", "one")
     assert (second.state, second.reason) == (
