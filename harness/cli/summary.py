@@ -36,6 +36,7 @@ from weaklink.harness.report.evidence import (
     describe_evidence,
     describe_faults,
     describe_gap_counts,
+    describe_role_changes,
 )
 from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
 from weaklink.harness.report.warnings import (
@@ -156,6 +157,9 @@ def format_checks(
         evidence_rows = (
             describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
         )
+        if evidence.role_changes and not has_passed:
+            changes = describe_role_changes(evidence.role_changes, brief=True)
+            evidence_rows = {"roles": changes, **evidence_rows}
         if evidence.faults and not has_passed:
             evidence_rows = {
                 "faults": describe_faults(evidence.faults, brief=True),

@@ -109,10 +109,13 @@ class ReportState(Struct, frozen=True, gc=False):
     Three kinds have a meaning. Any other kind appears only in the trace and the node's log.
 
     - "role" updates `ClusterView.roles`. The data is `{"role": "leader", "epoch": term}`, plus a
-      "group" number if the system has several replica groups.
+      "group" number if the system has several replica groups. A new leader may add a "reason" for
+      the run's summary, such as "after a leadership transfer".
     - "members" updates `ClusterView.members`. The data is `{"members": ["n1", ...], "epoch":
       configuration_number}`. With chain replication, "chains" lists the members of each chain that
-      have all its data, now or after a reconfiguration that has begun.
+      have all its data, now or after a reconfiguration that has begun, and "layout" lists all the
+      current nodes of each chain, head first. "reasons" may explain a change to the reader of the
+      summary, as in `{"n2": "which had lost its disk"}`.
       With the capability `demotes_wiped_members`, a node adds
       `"intact": its_name` if it is a member with its current disk.
     - "state" announces a state that can trigger a fault. The data is `{"state": "joining"}`.

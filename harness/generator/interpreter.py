@@ -27,6 +27,7 @@ from weaklink.harness.history.op import (
     EVENT_LIMIT_F,
     FAIL,
     INFO,
+    MEMBERS_F,
     NEMESIS,
     NODE_REPORT_FS,
     OK,
@@ -66,6 +67,8 @@ class Interpreter:
         self._nemesis_ops = NemesisPairing()
         self._busy_packages: frozenset[str] = frozenset()
         self._index = self._client_op_count = 0
+        # Generators derive choices from the index. Reports of membership must not affect those.
+        self._membership_event_count = 0
         self._now = 0
         self._wake_at = FOREVER
         self._is_wait_firm = self._started = False
@@ -117,6 +120,8 @@ class Interpreter:
         if op.f != "state":
             self._record(event)
             self._index += 1
+        if op.f == MEMBERS_F:
+            self._membership_event_count += 1
         previous = self._generator
         if op.f not in _GENERATOR_OBSERVATIONS or not previous.wants_events:
             return ()
@@ -162,7 +167,7 @@ class Interpreter:
             self._free,
             self._all,
             self._processes,
-            self._index,
+            self._index - self._membership_event_count,
             self._client_op_count,
             self._busy_packages,
         )

@@ -1,4 +1,4 @@
-"""Node identifiers, and the final node state that is recorded with a history."""
+"""Node identifiers, and the node states and memberships that are recorded with a history."""
 
 from __future__ import annotations
 
@@ -28,3 +28,19 @@ class NodeState(Struct, frozen=True):
     group: str = ""
     is_missing: bool = False
     is_changing: bool = False
+
+
+class MembershipChange(Struct, frozen=True, omit_defaults=True):
+    """The value of a "members" observation.
+
+    Attributes:
+        before: The former voters of a replica group, or the former nodes of a chain, head first.
+        after: The new ones.
+        chain: The name of the chain, such as "chain 2", or "" for a group of voters.
+        reasons: Why nodes were added or removed, each as a clause that follows the node's name.
+    """
+
+    before: list[NodeId]
+    after: list[NodeId]
+    chain: str = ""
+    reasons: dict[NodeId, str] = {}

@@ -19,6 +19,7 @@ NODE_REPORT_FS = ("role", "state")  # The `f` of events in which nodes report on
 
 NEMESIS = "nemesis"
 WATCH = "watch"
+MEMBERS_F = "members"  # The `f` of events that record a change of membership.
 PROPERTY_F = "property"  # The `f` of events that record the result of a property's query.
 # The `f` of events read from nodes' files.
 LOGGED_F = "logged"
@@ -185,7 +186,8 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
 
     - "watch": `[type, path]`, where the type is "created", "deleted", "changed" or "child".
     - "session": "opened", "moved", "closed" or "expired".
-    - "role": a node's role and epoch, such as `["leader", 3]`.
+    - "role": a node's role and epoch, such as `["leader", 3]`. `observed` may give a reason.
+    - `MEMBERS_F`: the fields of a `MembershipChange`.
     - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
     - `PROPERTY_F`: an evaluation of a property, in the format of apps/docs/reference/properties.md.
     - `DECLARATIONS_F`: see apps/services/properties/python_declarations.py.

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
+from string import digits
 from typing import Any, Protocol, TypeVar
 
-from msgspec import UNSET
+from msgspec import UNSET, to_builtins
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import (
@@ -53,8 +55,8 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     WipeNode,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import NO_TERM, OK, Op, observation
+from weaklink.harness.history.node_state import MembershipChange, NodeId
+from weaklink.harness.history.op import MEMBERS_F, NO_TERM, OK, Op, observation
 from weaklink.harness.injection.triggers import MEMBER_ADDED, MEMBER_REMOVED, TriggerSet
 
 T_co = TypeVar("T_co", covariant=True)
@@ -75,25 +77,56 @@ FAULT_STATES = {  # The affected part of a node, and its state while the fault i
 
 
 class RoleTracker:
-    """Tracks the role that each node last reported.
+    """Tracks the role that each node last reported, and records changes in the history.
 
     For each node, the report with the highest epoch wins. Killing a node clears its role.
 
     Attributes:
-        on_observation: Called with an op for the history when a node reports a new role or epoch.
+        on_observation: Called with an op for the history when a node reports a new role, epoch or
+            membership.
     """
 
     def __init__(self) -> None:
         self._roles: dict[NodeId, Role] = {}
         self._reported: dict[NodeId, Op] = {}
+        # The latest epoch and its groups of members, by the prefix of the reporting nodes' names.
+        self._memberships: dict[str, tuple[int, list[list[NodeId]]]] = {}
         self.on_observation: Callable[[Op], object] = id
 
     def on_role_report(self, node: NodeId, data: Mapping[str, Any]) -> None:
-        """Record the role, epoch and optional group that a node has reported in `data`."""
-        self.set_role(node, Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0))))
+        """Record the role, epoch, and optional group and reason that a node reported in `data`."""
+        role = Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0)))
+        self.set_role(node, role, reason=str(data.get("reason", "")))
+
+    def record_membership(self, node: NodeId, data: Mapping[str, Any]) -> None:
+        """Record what a "members" report changes, if it is the first report of its epoch."""
+        service = node.rstrip(digits)
+        epoch = int(data["epoch"])
+        last_epoch, last_groups = self._memberships.get(service, (-1, []))
+        if epoch <= last_epoch:
+            return
+        chains = [list(chain) for chain in data.get("layout", ())]
+        groups = chains or [sorted(data["members"])]
+        self._memberships[service] = (epoch, groups)
+        if not last_groups:
+            return
+        for number, after in enumerate(groups):
+            before = last_groups[number] if number < len(last_groups) else []
+            if before == after:
+                continue
+            change = MembershipChange(before, after, reasons=dict(data.get("reasons", {})))
+            if chains:
+                change = replace(change, chain=f"chain {number}" if len(chains) > 1 else "chain")
+            self.on_observation(observation(MEMBERS_F, to_builtins(change), node=node))
 
     def set_role(
-        self, node: NodeId, role: Role, *, is_confirmed: bool = True, is_term: bool = True
+        self,
+        node: NodeId,
+        role: Role,
+        *,
+        is_confirmed: bool = True,
+        is_term: bool = True,
+        reason: str = "",
     ) -> None:
         """Record a node's role, so that faults can target it immediately.
 
@@ -102,13 +135,14 @@ class RoleTracker:
             role: Its role and epoch.
             is_confirmed: Whether to record the role in the history as well.
             is_term: Whether a leader's epoch is an election term. If not, the op is marked NO_TERM.
+            reason: Why the node took the role, if it says so.
         """
         old = self._roles.get(node)
         if old is None or role.epoch >= old.epoch:
             self._roles[node] = role
         if is_confirmed and (op := _make_role_op(node, role, is_term)) != self._reported.get(node):
             self._reported[node] = op
-            self.on_observation(op)
+            self.on_observation(replace(op, observed=reason) if reason else op)
 
     def report_trigger(self, node: NodeId, trigger: str, description: str = "") -> None:
         """Tell the generator that `node` did something that a fault may be waiting for.

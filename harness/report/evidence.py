@@ -15,6 +15,7 @@ from msgspec.structs import astuple
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
+from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import History
@@ -27,6 +28,7 @@ from weaklink.harness.store.run_result import CheckOutcome
 MAX_BRIEF_OPERATIONS = 5
 MAX_BRIEF_FAULTS = 10
 MAX_BRIEF_WIDTH = 100
+MAX_BRIEF_ROLE_LINES = 4
 
 
 def collect_evidence(
@@ -51,6 +53,7 @@ def collect_evidence(
     return RunEvidence(
         operations=count_operations(history, faults),
         faults=_count_faults(plan, faults, node_kinds),
+        role_changes=find_role_changes(history, node_kinds),
         properties={
             name: str(outcome.data.get("evidence") or "holds")
             for name, outcome in valid.items()
@@ -141,6 +144,14 @@ def describe_faults(faults: Sequence[FaultCount], *, brief: bool = False) -> lis
     return [sanitize_line(line) for line in lines]
 
 
+def describe_role_changes(changes: Sequence[RoleChange], *, brief: bool = False) -> list[str]:
+    """Return a line for each change. A `brief` description has the first few, and then a count."""
+    if not brief or len(changes) <= MAX_BRIEF_ROLE_LINES:
+        return [sanitize_line(str(change)) for change in changes]
+    lines = describe_role_changes(changes[: MAX_BRIEF_ROLE_LINES - 1])
+    return [*lines, f"and {len(changes) - len(lines):,} more changes"]
+
+
 def _merge_by_name(faults: Sequence[FaultCount]) -> list[FaultCount]:
     merged = []
     for name in dict.fromkeys(fault.fault for fault in faults):
@@ -176,6 +187,7 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
             for name, counts in operations.items()
         ],
         "faults": fault_lines if faults or operations else [],
+        "roles": describe_role_changes(evidence.role_changes, brief=brief),
         "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
         "checks": [f"{name}: {text}" for name, text in evidence.checks.items()],
         "excused": _describe_unserved(evidence.unserved),

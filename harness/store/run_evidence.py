@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.analysis.performance import RunPerformance
+from weaklink.harness.analysis.role_changes import RoleChange
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import DisabledCheck
@@ -36,6 +37,7 @@ class RunEvidence(Struct, frozen=True):
     Attributes:
         operations: The outcomes of each operation, by name.
         faults: The faults that were applied.
+        role_changes: The changes of roles and membership after the start-up, in time order.
         properties: What each property that holds rests on, by name.
         checks: The same for the other valid checks that state their evidence.
         recovery: A description of the recovery from the last fault, or "".
@@ -50,6 +52,7 @@ class RunEvidence(Struct, frozen=True):
 
     operations: Mapping[str, OperationCounts] = {}
     faults: tuple[FaultCount, ...] = ()
+    role_changes: tuple[RoleChange, ...] = ()
     properties: Mapping[str, str] = {}
     checks: Mapping[str, str] = {}
     recovery: str = ""

@@ -27,7 +27,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.administration import (
@@ -63,6 +63,7 @@ class _ProposedEviction(Struct):
     probe_id: int
     layout: ClusterLayout
     is_confirmed: bool = False
+    reasons: dict[NodeId, str] = {}  # Why each member is evicted, for the run's summary.
 
 
 class ChainManager:
@@ -234,6 +235,11 @@ class ChainManager:
             effects.append(self._report_members(layout))
         if not proposal.is_confirmed:
             effects += [Send(node, DiskProbe(proposal.probe_id)) for node in config.full_members]
+        proposal.reasons = {
+            node: self._explain_eviction(node, config.nodes, now)
+            for node in self.layout.chains[chain_id].nodes
+            if node not in config.nodes
+        }
         return effects
 
     def _on_probe_reply(self, node: NodeId, reply: DiskProbeReply, now: Nanos) -> list[Effect]:
@@ -345,6 +351,21 @@ class ChainManager:
                     return subset
         return ()
 
+    def _explain_eviction(self, node: NodeId, survivors: Sequence[NodeId], now: Nanos) -> str:
+        """Return why `node` is not among the `survivors`, as a clause that follows its name."""
+        request = self.lease_requests.get(node)
+        if node in self.layout.removed:
+            return "at an administrator's request"
+        if request and not self.layout.accepts_disk(node, request.disk_id):
+            return "which had lost its disk"
+        if self._is_healthy(node, now):
+            peers = [peer for peer in survivors if not self._are_fully_connected((node, peer))]
+            return f"which had lost contact with {' and '.join(peers) or 'the chain'}"
+        duration = format_duration(now - self.last_healthy_at[node])
+        if request and request.sent_at - request.last_acked_at >= self.timeouts.failure_timeout:
+            return f"which had received no timely reply for {duration}"
+        return f"which had not answered for {duration}"
+
     def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
         return now - self.last_healthy_at[node] < self.timeouts.failure_timeout
 
@@ -411,6 +432,9 @@ class ChainManager:
         """Report the members, including spares, and the chains of a current or proposed layout."""
         members = [node for node in self.nodes if node not in layout.removed]
         chains = [list(config.full_members) for config in layout.chains]
-        return ReportState(
-            "members", {"members": members, "epoch": self.layout.version, "chains": chains}
-        )
+        data = {"members": members, "epoch": self.layout.version, "chains": chains}
+        data["layout"] = [list(config.nodes) for config in self.layout.chains]
+        for proposal in self._proposals.values():
+            if proposal.layout == self.layout:
+                data["reasons"] = proposal.reasons
+        return ReportState("members", data)

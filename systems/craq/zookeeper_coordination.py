@@ -466,6 +466,11 @@ class ElectedManager(ChainManager):
     def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
         return node not in self.deregistered and super()._is_healthy(node, now)
 
+    def _explain_eviction(self, node: NodeId, survivors: Sequence[NodeId], now: Nanos) -> str:
+        if node in self.deregistered and node not in self.layout.removed:
+            return "whose ZooKeeper session had ended"
+        return super()._explain_eviction(node, survivors, now)
+
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:

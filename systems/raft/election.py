@@ -21,6 +21,7 @@ class RaftElection:
         self._last_contact: Nanos = 0  # The last leader message or granted vote.
         self._randomized_timeout: Nanos = 0
         self._votes: set[NodeId] = set()
+        self.is_transfer = False  # Whether the leader asked for this node's latest election.
 
     def on_leader_contact(self, now: Nanos) -> None:
         """Postpone the election timeout after a message from the leader."""
@@ -96,6 +97,7 @@ class RaftElection:
         raft = self.raft
         raft.set_term(raft.term + 1, raft.node_id)
         raft.role = CANDIDATE
+        self.is_transfer = is_transfer
         self._votes = {raft.node_id}
         self.reset_timer(now)
         if self._has_majority():

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Generic
 
-from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.contracts.state_machine import (
     CompactWal,
     Effect,
@@ -308,7 +308,7 @@ class RaftNode(Generic[CommandT]):
         self.persist_hard_state()
         self.role = LEADER
         self.leader = self.node_id
-        self._report_role()
+        self._report_role(self._explain_election(now))
         self._leader_state = self.leader_type(self, now)
         self._leader_state.start(now)
 
@@ -384,7 +384,16 @@ class RaftNode(Generic[CommandT]):
             self._is_hard_state_dirty = False
             self.effects.append(Persist(HardState(self.term, self.voted_for)))
 
-    def _report_role(self) -> None:
+    def _explain_election(self, now: Nanos) -> str:
+        if self._election.is_transfer:
+            return "after a leadership transfer"
+        silence = format_duration(now - self._last_leader_contact)
+        return f"after hearing from no leader for {silence}"
+
+    def _report_role(self, reason: str = "") -> None:
         """Report this node's term and role to the harness. A candidate counts as a follower."""
         role = LEADER if self.role == LEADER else FOLLOWER
-        self.effects.append(ReportState("role", {"role": role, "epoch": self.term}))
+        data = {"role": role, "epoch": self.term}
+        if reason:
+            data["reason"] = reason
+        self.effects.append(ReportState("role", data))

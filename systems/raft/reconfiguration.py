@@ -182,3 +182,12 @@ class RaftReconfigurator:
         """Return the other voter with the highest match index, or None if there is none."""
         voters = [node for node in self._config.voters if node in self._leader.progress]
         return max(voters, key=lambda node: self._leader.progress[node].match_index, default=None)
+
+
+def explain_removals(old: RaftConfiguration, new: RaftConfiguration) -> dict[NodeId, str]:
+    """Return why each voter of `old` is no voter in the next configuration, `new`."""
+    return {
+        node: "which had lost its disk" if node in new.learners else "at an administrator's request"
+        for node in old.voters
+        if node not in new.voters
+    }

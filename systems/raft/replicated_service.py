@@ -37,6 +37,7 @@ from weaklink.systems.raft.message import (
     make_position,
 )
 from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.reconfiguration import explain_removals
 from weaklink.systems.raft.timing import RaftTimeouts
 
 SNAPSHOT_TIMER = "snapshot"  # Paces the serialization of chunks.
@@ -354,13 +355,18 @@ class ReplicatedService(NodeStateMachine):
         if entry.command is not None:
             self.on_applied(entry, result)
         elif entry.config is not None:
-            self._report_members(entry.config)
+            previous = self.raft.config_log.config_at(self.last_applied - 1)
+            self._report_members(entry.config, explain_removals(previous, entry.config))
 
-    def _report_members(self, config: RaftConfiguration) -> None:
+    def _report_members(
+        self, config: RaftConfiguration, reasons: Mapping[NodeId, str] = {}
+    ) -> None:
         """Report the voters in the committed `config`, and whether this disk is one of them."""
         data = {"members": sorted(config.voters), "epoch": config.index}
         if config.voters.get(self.node_id) == self.raft.identity.claimed_disk_id:
             data["intact"] = self.node_id
+        if reasons:
+            data["reasons"] = reasons
         self.raft.effects.append(ReportState("members", data))
 
     def _on_enroll_reply(self, source: NodeId, message: EnrollReply) -> None:

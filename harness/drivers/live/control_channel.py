@@ -98,6 +98,7 @@ class RoleReport(Struct, frozen=True, tag=True):
     role: str
     epoch: int
     group: int = 0
+    reason: str = ""
 
 
 class TriggerReport(Struct, frozen=True, tag=True):
@@ -113,6 +114,8 @@ class MembershipReport(Struct, frozen=True, tag=True):
     members: list[NodeId]
     epoch: int
     chains: list[list[NodeId]] = []
+    layout: list[list[NodeId]] = []
+    reasons: dict[NodeId, str] = {}
 
 
 class ConnectionRejected(Struct, frozen=True, tag=True):

@@ -234,12 +234,17 @@ class NodeRuntime:
             self._log(format_log_event(effect.kind, effect.data))
             if effect.kind == "role":
                 role = effect.data["role"], effect.data["epoch"], effect.data.get("group", 0)
-                self.channel.send(control_channel.RoleReport(*role))
+                reason = str(effect.data.get("reason", ""))
+                self.channel.send(control_channel.RoleReport(*role, reason))
             elif effect.kind == "state":
                 self.channel.send(control_channel.TriggerReport(effect.data["state"]))
             elif effect.kind == "members":
                 report = control_channel.MembershipReport(
-                    effect.data["members"], effect.data["epoch"], effect.data.get("chains", [])
+                    effect.data["members"],
+                    effect.data["epoch"],
+                    effect.data.get("chains", []),
+                    effect.data.get("layout", []),
+                    effect.data.get("reasons", {}),
                 )
                 self.channel.send(report)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.durations import HOUR, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -22,7 +22,6 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     ClockAction,
     DropLinks,
-    Role,
     ShapeLinks,
     has_clock_faults,
 )
@@ -201,13 +200,12 @@ class StateMachineCluster(LiveCluster):
         other message is the response to the controller's pending request.
         """
         if isinstance(message, control_channel.RoleReport):
-            self.roles.set_role(member.name, Role(message.role, message.epoch, message.group))
+            self.roles.on_role_report(member.name, asdict(message))
         elif isinstance(message, control_channel.TriggerReport):
             self.roles.report_trigger(member.name, message.state, message.description)
         elif isinstance(message, control_channel.MembershipReport):
-            self.members.on_membership_report(
-                {"members": message.members, "epoch": message.epoch, "chains": message.chains}
-            )
+            self.roles.record_membership(member.name, asdict(message))
+            self.members.on_membership_report(asdict(message))
         elif isinstance(message, control_channel.ConnectionRejected):
             self._rejected_connections += 1
         else:

@@ -255,6 +255,7 @@ class SimCluster:
         elif report.kind == "state":
             self.roles.report_trigger(source.name, report.data["state"])
         elif report.kind == "members":
+            self.roles.record_membership(source.name, report.data)
             self.members.on_membership_report(report.data)
         self._journal.record(source.name, report.kind, report.data)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from msgspec import Struct
@@ -206,7 +207,7 @@ def test_follower_with_live_leader_starts_no_election() -> None:
 def test_leader_reports_its_role_and_starts_term_with_no_op() -> None:
     raft = make_node(1)
     effects = win_election(raft)
-    assert ReportState("role", {"role": "leader", "epoch": 2}) in effects
+    assert ReportState("role", {"role": "leader", "epoch": 2, "reason": ANY}) in effects
     assert raft.log.entry_at(2) == RaftEntry(2, "", 0, None, 1_000)
     assert persisted_records(effects) == [
         HardState(2, "n1"),
