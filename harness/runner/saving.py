@@ -7,9 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
-from importlib import import_module
 from pathlib import Path
-from threading import Thread
 
 from msgspec.structs import replace
 
@@ -151,7 +149,7 @@ class RunSaver:
 
 
 def _should_plot(plan: Plan, options: RunOptions, outcome: RunResult) -> bool:
-    """Decide whether to draw the plots of the whole run, which takes longer than many runs do."""
+    """Decide whether to draw the plots of the whole run, which few runs of a batch need."""
     if options.plot:
         return True
     if os.environ.get("WEAKLINK_PLOT") == "no":
@@ -259,8 +257,3 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
             f"{reason}: these files in the run directory are missing or incomplete: {names}",
         ),
     )
-
-
-def preload_plotting() -> None:
-    """Import Matplotlib in the background, so that its slow import overlaps with a live run."""
-    Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()

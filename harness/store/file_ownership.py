@@ -34,7 +34,7 @@ _MANIFEST = ".weaklink"
 # A report's signatures come after its summary, which may be long.
 _REPORT_HEAD_BYTES = 1 << 16
 _PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
-_PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Matplotlib's output without its metadata
+_PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Other programs write metadata here.
 _FAILURE_REPORT_FILES = {
     "failure.html": _PAGE,  # Written by earlier versions, and deleted by a new report.
     "failure.md": re.compile(rb"\n\*\*Likely cause: "),

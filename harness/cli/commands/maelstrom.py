@@ -13,13 +13,11 @@ from weaklink.harness.runner.plans.maelstrom_plan import (
     plan_from_flags,
 )
 from weaklink.harness.runner.publishing.reports import write_reports
-from weaklink.harness.runner.saving import preload_plotting
 
 
 def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
     """Run the plan that the flags describe, and return the exit code."""
     plan = plan_from_flags(flags)
-    preload_plotting()
     outcomes = []
     try:
         for seed in range(flags.seed, flags.seed + flags.test_count):

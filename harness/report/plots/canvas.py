@@ -7,14 +7,14 @@ import warnings
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from functools import cache
 from io import BytesIO
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.report.plots.font_metrics import UNITS_PER_EM, WIDTHS_BY_WEIGHT
 from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, TEXT_COLOR
 from weaklink.harness.store.run_directory import write_atomic
 
@@ -88,21 +88,11 @@ def add_point_axes(figure: Figure, x: float, y: float, width: float, height: flo
     return axes
 
 
-@cache
-def _get_renderer() -> Any:
-    """Return a cached Matplotlib renderer that is used only to measure text."""
-    from matplotlib.backends.backend_agg import RendererAgg
-
-    return RendererAgg(1, 1, 72)  # type: ignore[no-untyped-call]
-
-
-@cache
 def measure_text(text: str, font_size: float, weight: str = "normal") -> float:
-    """Return the width of a line of text, in points."""
-    from matplotlib.font_manager import FontProperties
-
-    font = FontProperties(family=["DejaVu Sans"], size=font_size, weight=weight)
-    return float(_get_renderer().get_text_width_height_descent(text, font, False)[0])
+    """Return the width of a line of text, in points. An unusual character counts as a wide one."""
+    widths = WIDTHS_BY_WEIGHT[weight]
+    units = sum(widths.get(character, UNITS_PER_EM) for character in text)
+    return units * font_size / UNITS_PER_EM
 
 
 def truncate_to_width(text: str, max_width: float, font_size: float, weight: str = "normal") -> str:

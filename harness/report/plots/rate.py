@@ -2,28 +2,27 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
+from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-import numpy as np
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.analysis.outages import IDLE_THRESHOLD
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
-from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
+from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
 from weaklink.harness.report.plots.latency import LatencySeries, group_into_series
 from weaklink.harness.report.plots.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.panels import (
-    create_time_panels,
-    draw_panel_title,
-    find_activity_end,
+from weaklink.harness.report.plots.panels import find_activity_end
+from weaklink.harness.report.plots.svg import Point
+from weaklink.harness.report.plots.time_chart import (
+    ChartPanel,
+    TimeChart,
+    choose_ticks,
+    format_tick,
 )
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
 
 _BIN_WIDTHS_S = (
     0.001,
@@ -55,14 +54,13 @@ def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> 
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
     note = f"in bins of {bin_width_s:g} s" if all_series else "no operation finished"
     heights = [120.0 if len(all_series) < 3 else 95.0] * max(len(all_series), 1)
-    with use_plot_style():
-        figure, axes = create_time_panels(
-            "Operations per second", note, faults, span, heights, legend
-        )
-        for panel, series in zip(axes, all_series, strict=False):
-            _draw_stacked_rates(panel, series, duration_s, bin_width_s)
-            _draw_title(panel, series, compute_active_seconds(all_series))
-        save_figure(figure, path)
+    chart = TimeChart("Operations per second", note, faults, span, heights, legend)
+    active_s = compute_active_seconds(all_series)
+    for panel, series in zip(chart.panels, all_series, strict=False):
+        _draw_stacked_rates(chart, panel, series, round(bin_width_s * SECOND))
+        rate = _format_rate(series.outcomes.count(OK) / active_s)
+        chart.draw_panel_title(panel, f"{series.f}: {rate} ok per second, excluding idle time")
+    chart.save(path)
 
 
 def compute_active_seconds(all_series: Sequence[LatencySeries]) -> float:
@@ -70,15 +68,14 @@ def compute_active_seconds(all_series: Sequence[LatencySeries]) -> float:
 
     A gap between two completed operations counts as at most one second.
     """
-    ends = [series.start_times_s + series.latencies_ns / SECOND for series in all_series]
-    gaps = np.diff(np.sort(np.concatenate([np.zeros(1), *ends])))
-    return max(float(np.minimum(gaps, IDLE_THRESHOLD / SECOND).sum()), 1e-6)
+    ends = sorted(end for series in all_series for end in _list_end_times(series))
+    active = sum(min(later - earlier, IDLE_THRESHOLD) for earlier, later in pairwise([0, *ends]))
+    return max(active / SECOND, 1e-6)
 
 
-def _draw_title(panel: Axes, series: LatencySeries, active_s: float) -> None:
-    """Title a panel with its rate of successful operations over `active_s` non-idle seconds."""
-    rate = np.count_nonzero(series.outcomes == OK) / active_s
-    draw_panel_title(panel, f"{series.f}: {_format_rate(rate)} ok per second, excluding idle time")
+def _list_end_times(series: LatencySeries) -> list[Nanos]:
+    pairs = zip(series.start_times, series.latencies, strict=True)
+    return [max(start + latency, 0) for start, latency in pairs]
 
 
 def _format_rate(rate: float) -> str:
@@ -86,19 +83,26 @@ def _format_rate(rate: float) -> str:
 
 
 def _draw_stacked_rates(
-    panel: Axes, series: LatencySeries, duration_s: float, bin_width_s: float
+    chart: TimeChart, panel: ChartPanel, series: LatencySeries, bin_width: Nanos
 ) -> None:
     """Plot completions per second for one operation type, as stacked areas by outcome."""
-    edges = np.arange(0, duration_s + bin_width_s, bin_width_s)
-    if len(edges) < 2:
-        edges = np.array([0.0, bin_width_s])
-    end_times = series.start_times_s + series.latencies_ns / SECOND
-    base = np.zeros(len(edges) - 1)
-    for outcome, color in OUTCOME_COLORS.items():
-        counts, _ = np.histogram(end_times[series.outcomes == outcome], edges)
-        if not counts.any():
+    bins = [end // bin_width for end in _list_end_times(series)]
+    counts = Counter(zip(bins, series.outcomes, strict=True))
+    stack_heights = Counter(bins)
+    bins_per_second = SECOND / bin_width
+    # Leave space for the title.
+    axis_end = max(max(stack_heights.values()) * bins_per_second, 1.0) * 1.3
+    ticks = choose_ticks(0, axis_end, 6)
+    chart.draw_y_axis((panel.fraction_to_y(tick / axis_end), format_tick(tick)) for tick in ticks)
+
+    # Every area reaches down to the axis, and the next one covers its lower part.
+    for outcome, color in reversed(OUTCOME_COLORS.items()):
+        if outcome not in series.outcomes:
             continue
-        top = base + counts / bin_width_s
-        panel.stairs(top, edges, baseline=base, fill=True, color=color, alpha=0.85, zorder=2)
-        base = top
-    panel.set_ylim(0, max(float(base.max()), 1.0) * 1.3)
+        corners: list[Point] = [(chart.time_to_x(0), panel.bottom)]
+        for i in range(max(bins) + 1):
+            y = panel.fraction_to_y(stack_heights[i] * bins_per_second / axis_end)
+            corners += [(chart.time_to_x(edge * bin_width), y) for edge in (i, i + 1)]
+            stack_heights[i] -= counts[i, outcome]
+        last_x, _ = corners[-1]
+        chart.add_polygon([*corners, (last_x, panel.bottom)], color)

@@ -4,34 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_time, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
-from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
+from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
 from weaklink.harness.report.plots.palette import OUTCOME_COLORS, RED
-from weaklink.harness.report.plots.panels import WIDTH, create_time_panels, find_activity_end
+from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.report.plots.swimlanes import (
     MARK_COLORS,
     MARK_LABELS,
-    MARKERS,
     WATCH_EVENT_MARK,
     ObservationMark,
     build_marks,
     index_calls,
     list_observations,
 )
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
+from weaklink.harness.report.plots.time_chart import TimeChart
 
 MAX_OPS = 20_000
-_MAX_VECTOR_BARS = 1_500  # More bars are rasterized within the SVG.
-_LANE_HEIGHT = 14.0  # In points.
+_MIN_BAR_WIDTH = 1.0  # In points, like the heights.
+_LANE_HEIGHT = 14.0
 _COMPACT_LANE_HEIGHT = 9.0
 
 
@@ -58,7 +54,6 @@ def plot_timeline(
 
     lanes = _assign_lanes(shown_calls, concurrency)
     lane_ids = sorted(set(lanes))
-    rows = {name: i for i, name in enumerate(lane_ids)}
     span = (0, find_activity_end(history))
     if len(shown_calls) < len(history.calls):
         span = (
@@ -79,20 +74,23 @@ def plot_timeline(
     lane_height = _LANE_HEIGHT if len(lane_ids) <= 30 else _COMPACT_LANE_HEIGHT
     note = _format_op_count_note(len(shown_calls), len(history.calls), first_error is not None)
 
-    with use_plot_style():
-        height = max(lane_height * len(lane_ids), 40.0)
-        figure, (panel,) = create_time_panels("Operations", note, faults, span, [height], legend)
-        call_rows = [rows[name] for name in lanes]
-        _draw_bars(panel, shown_calls, call_rows, history.end_time, (span[1] - span[0]) / WIDTH)
-        row_by_process = {
-            call.invoke.process: row for call, row in zip(shown_calls, call_rows, strict=True)
-        }
-        _draw_marks(panel, visible_marks, row_by_process, lane_height)
-        _style_panel(panel, lane_ids, lane_height)
-        if first_error is not None:
-            _mark_first_error(panel, first_error, span)
-        figure.set_dpi(150)
-        save_figure(figure, path)
+    height = max(lane_height * len(lane_ids), 40.0)
+    chart = TimeChart("Operations", note, faults, span, [height], legend)
+    (panel,) = chart.panels
+    y_by_lane = {
+        lane: panel.fraction_to_y(1 - (row + 0.5) / len(lane_ids))
+        for row, lane in enumerate(lane_ids)
+    }
+    labeled_lanes = lane_ids if lane_height == _LANE_HEIGHT else lane_ids[::2]
+    chart.draw_y_axis([(y_by_lane[lane], f"client {lane}") for lane in labeled_lanes], grid=False)
+    y_by_process = {
+        call.invoke.process: y_by_lane[lane] for call, lane in zip(shown_calls, lanes, strict=True)
+    }
+    _draw_bars(chart, shown_calls, y_by_process, history.end_time, 0.72 * lane_height)
+    _draw_marks(chart, visible_marks, y_by_process)
+    if first_error is not None:
+        _mark_first_error(chart, first_error.invoke.time)
+    chart.save(path)
 
 
 def select_nearest_calls(calls: Sequence[Call], time: Nanos, max_calls: int) -> Sequence[Call]:
@@ -132,73 +130,41 @@ def _get_end_time(call: Call, default: Nanos) -> Nanos:
 
 
 def _draw_bars(
-    panel: Axes, calls: Sequence[Call], call_rows: Sequence[int], end: Nanos, min_bar_ns: float
+    chart: TimeChart,
+    calls: Sequence[Call],
+    y_by_process: Mapping[ProcessId, float],
+    end: Nanos,
+    height: float,
 ) -> None:
-    """Draw a bar for each call, at least `min_bar_ns` wide, with failures on top."""
-    from matplotlib.collections import PolyCollection
-
-    for order, (outcome, color) in enumerate(OUTCOME_COLORS.items()):
-        shapes = []
-        for call, row in zip(calls, call_rows, strict=True):
-            if call.outcome != outcome:
-                continue
-            x0 = call.invoke.time / SECOND
-            x1 = max(_get_end_time(call, end) / SECOND, x0 + min_bar_ns / SECOND)
-            shapes.append([(x0, row - 0.36), (x1, row - 0.36), (x1, row + 0.36), (x0, row + 0.36)])
-        bars = PolyCollection(shapes, facecolors=color, edgecolors="none", zorder=2 + order)
-        bars.set_rasterized(len(calls) > _MAX_VECTOR_BARS)
-        panel.add_collection(bars, autolim=False)
+    """Draw a bar for each call, with failures on top. One that never completed extends to `end`."""
+    bars: dict[str, list[tuple[float, float, float]]] = {outcome: [] for outcome in OUTCOME_COLORS}
+    for call in calls:
+        left = chart.time_to_x(call.invoke.time)
+        right = max(chart.time_to_x(_get_end_time(call, end)), left + _MIN_BAR_WIDTH)
+        bars[call.outcome].append((left, right, y_by_process[call.invoke.process]))
+    for outcome, color in OUTCOME_COLORS.items():
+        chart.add_bars(bars[outcome], color, height)
 
 
 def _draw_marks(
-    panel: Axes,
-    marks: Sequence[ObservationMark],
-    row_by_process: Mapping[ProcessId, int],
-    lane_height: float,
+    chart: TimeChart, marks: Sequence[ObservationMark], y_by_process: Mapping[ProcessId, float]
 ) -> None:
-    """Draw watch events as diamonds, and session events as vertical lines."""
+    """Draw watch events as dots, and session events as vertical lines."""
     for kind, color in MARK_COLORS.items():
-        matching = [mark for mark in marks if mark.kind == kind]
-        is_event = kind == WATCH_EVENT_MARK
-        collection = panel.scatter(
-            [mark.time / SECOND for mark in matching],
-            [row_by_process[mark.process] for mark in matching],
-            marker=MARKERS[kind],
-            s=lane_height / 2 if is_event else lane_height * 4,
-            color=color,
-            linewidths=0 if is_event else 1.2,
-            zorder=7,
+        # Marks that coincide are drawn once, which bounds the size of the file.
+        centers = dict.fromkeys(
+            (round(chart.time_to_x(mark.time)), y_by_process[mark.process])
+            for mark in marks
+            if mark.kind == kind
         )
-        collection.set_rasterized(len(matching) > _MAX_VECTOR_BARS)
+        if kind == WATCH_EVENT_MARK:
+            chart.add_dots(centers, color, 3.2)
+        else:
+            chart.add_lines([((x, y - 4), (x, y + 4)) for x, y in centers], color, 1.2)
 
 
-def _style_panel(panel: Axes, lane_ids: Sequence[int], lane_height: float) -> None:
-    """Label the timeline's y axis with the client number of each row."""
-    panel.set_ylim(max(len(lane_ids), 1) - 0.4, -0.6)
-    step = 1 if lane_height >= _LANE_HEIGHT else 2
-    ticks = range(0, len(lane_ids), step)
-    panel.set_yticks(list(ticks), [f"client {lane_ids[i]}" for i in ticks], size=7.5)
-    panel.grid(False, axis="y")
-
-
-def _mark_first_error(panel: Axes, call: Call, span: tuple[Nanos, Nanos]) -> None:
-    """Draw a labeled red line where the first anomaly's operation, `call`, was invoked.
-
-    `span` is the panel's time range, which decides on which side the label goes.
-    """
-    x = call.invoke.time / SECOND
-    panel.axvline(x, color=RED, lw=1.4, zorder=8)
-    is_late = call.invoke.time > (span[0] + span[1]) / 2
-    panel.annotate(
-        f"first error, {format_time(call.invoke.time)}",
-        (x, 0),
-        (-4 if is_late else 4, 3),
-        xycoords=("data", "axes fraction"),
-        textcoords="offset points",
-        ha="right" if is_late else "left",
-        size=8,
-        weight="bold",
-        color=RED,
-        bbox={"facecolor": "white", "edgecolor": "none", "alpha": 0.8, "pad": 1},
-        zorder=9,
-    )
+def _mark_first_error(chart: TimeChart, time: Nanos) -> None:
+    (panel,) = chart.panels
+    x = chart.time_to_x(time)
+    chart.add_line((x, panel.top), (x, panel.bottom), RED, 1.4)
+    chart.draw_callout((x + 4, panel.bottom - 8), f"first error, {format_time(time)}", RED)

@@ -1,0 +1,166 @@
+"""The frame of a chart of a whole run: stacked panels that share a time axis and the faults."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.report.plots import panels
+from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
+from weaklink.harness.report.plots.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
+from weaklink.harness.report.plots.svg import Point, SvgDrawing
+
+WIDTH = 1008.0  # All lengths are in points.
+LEFT = 70.0
+RIGHT = WIDTH - 18.0
+_HEADER_HEIGHT = 44.0
+_FOOTER_HEIGHT = 34.0
+_PANEL_GAP = 12.0
+_TICK_LENGTH = 3.0
+_MAX_STRIPS = 10
+
+
+class ChartPanel(Struct, frozen=True):
+    """The y coordinates of a panel's edges."""
+
+    top: float
+    bottom: float
+
+    def fraction_to_y(self, fraction: float) -> float:
+        """Return the y coordinate at a fraction of the panel's height, from the bottom."""
+        return self.bottom - fraction * (self.bottom - self.top)
+
+
+class TimeChart(SvgDrawing):
+    """A drawing with empty panels, whose x axis is the time since the start of the run.
+
+    Args:
+        title: The heading.
+        note: Text after the title, such as the number of omitted points.
+        faults: The intervals to draw above and behind the panels.
+        span: The time range, in nanoseconds.
+        heights: The height of each panel, in points.
+        legend: `(color, label)` pairs, from left to right.
+
+    Attributes:
+        panels: The panels, from top to bottom.
+    """
+
+    def __init__(
+        self,
+        title: str,
+        note: str,
+        faults: Sequence[FaultInterval],
+        span: tuple[Nanos, Nanos],
+        heights: Sequence[float],
+        legend: Sequence[tuple[str, str]],
+    ) -> None:
+        padding = max((span[1] - span[0]) // 250, 1)  # Keep points off the edges.
+        self._start = span[0] - padding
+        self._end = max(span) + padding
+        faults = panels.select_overlapping(faults, self._start, self._end)
+        fault_rows = panels.pack_into_rows(faults)[:_MAX_STRIPS]
+
+        self.panels: list[ChartPanel] = []
+        top = _HEADER_HEIGHT + panels.STRIP_HEIGHT * len(fault_rows) + 2
+        for height in heights:
+            self.panels.append(ChartPanel(top, top + height))
+            top += height + _PANEL_GAP
+
+        super().__init__(WIDTH, self.panels[-1].bottom + _FOOTER_HEIGHT)
+        self._draw_header(title, note, legend)
+        self._draw_fault_strips(fault_rows)
+        for panel in self.panels:
+            self._shade_faults(panel, faults)
+        self._draw_time_axis()
+
+    def time_to_x(self, time: float) -> float:
+        """Convert nanoseconds to an x coordinate, clamped to the edges of the panels."""
+        if time <= self._start:
+            return LEFT
+        if time >= self._end:
+            return RIGHT
+        return LEFT + (time - self._start) / (self._end - self._start) * (RIGHT - LEFT)
+
+    def draw_y_axis(self, ticks: Iterable[tuple[float, str]], *, grid: bool = True) -> None:
+        """Draw a tick for each `(y, label)`, and with `grid`, a line across the panel."""
+        for y, label in ticks:
+            self.add_line((LEFT - _TICK_LENGTH, y), (RIGHT if grid else LEFT, y), GRID_COLOR, 0.4)
+            self.add_text((LEFT - 2 * _TICK_LENGTH, y), label, 8, anchor="end")
+
+    def draw_panel_title(self, panel: ChartPanel, text: str) -> None:
+        self.draw_callout((LEFT + 5, panel.top + 9), text, TEXT_COLOR)
+
+    def draw_callout(self, position: Point, text: str, color: str) -> None:
+        """Draw bold text on a light box: to the right of `position` if it fits, or else left."""
+        x, y = position
+        text = truncate_to_width(text, RIGHT - LEFT - 10, 8.5, "bold")
+        width = measure_text(text, 8.5, "bold")
+        if x + width > RIGHT:
+            x -= width + 8
+        self.add_rectangle((x - 2, y - 6), (x + width + 2, y + 6), "white", 0.8)
+        self.add_text((x, y), text, 8.5, color, weight="bold")
+
+    def _draw_header(self, title: str, note: str, legend: Sequence[tuple[str, str]]) -> None:
+        self.add_text((LEFT, 14), title, 11, TEXT_COLOR, weight="bold")
+        self.add_text((LEFT + measure_text(title, 11, "bold") + 14, 14), note, 8.5)
+        x = LEFT
+        for color, text in legend:
+            self.add_line((x, 32), (x + 12, 32), color, 5)
+            self.add_text((x + 16, 32), text, 8)
+            x += 16 + measure_text(text, 8) + 14
+
+    def _draw_fault_strips(self, rows: Sequence[Sequence[FaultInterval]]) -> None:
+        for strip in panels.lay_out_fault_strips(rows, self.time_to_x, LEFT, RIGHT, _HEADER_HEIGHT):
+            bar = (strip.left + 0.4, strip.right - 0.4, strip.y)  # Keep neighbors apart.
+            self.add_bars([bar], strip.color, panels.STRIP_BAR_HEIGHT)
+            self.add_text(
+                (strip.label_x, strip.y), strip.label, panels.STRIP_FONT_SIZE, strip.label_color
+            )
+
+    def _shade_faults(self, panel: ChartPanel, faults: Sequence[FaultInterval]) -> None:
+        for band in panels.merge_bands(faults):
+            left, right = panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT)
+            color = get_fault_color(band.kind)
+            self.add_rectangle((left, panel.top), (right, panel.bottom), color, 0.3)
+        for band in exclude_epochs(faults):
+            for x in panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT):
+                self.add_line((x, panel.top), (x, panel.bottom), get_fault_color(band.kind), 0.8)
+
+    def _draw_time_axis(self) -> None:
+        bottom = self.panels[-1].bottom
+        for seconds in choose_ticks(self._start / SECOND, self._end / SECOND, 12):
+            x = self.time_to_x(seconds * SECOND)
+            grid = [((x, panel.top), (x, panel.bottom + _TICK_LENGTH)) for panel in self.panels]
+            self.add_lines(grid, GRID_COLOR, 0.4)
+            self.add_text((x, bottom + 11), format_tick(seconds), 8, anchor="middle")
+        for panel in self.panels:
+            border = [(LEFT, panel.top), (LEFT, panel.bottom), (RIGHT, panel.bottom)]
+            self.add_lines([border], GRID_COLOR, 0.8)
+        center = (LEFT + RIGHT) / 2
+        self.add_text((center, bottom + 23), "time since the run's start (s)", 8.5, anchor="middle")
+
+
+def choose_ticks(low: float, high: float, max_intervals: int) -> list[float]:
+    """Return evenly spaced, round numbers from `low` to `high`, which must be greater.
+
+    >>> choose_ticks(-1, 23, 5), choose_ticks(0, 1.3, 4)
+    ([0.0, 5.0, 10.0, 15.0, 20.0], [0.0, 0.5, 1.0])
+    """
+    min_step = (high - low) / max_intervals
+    magnitude = 10.0 ** math.floor(math.log10(min_step))
+    step = magnitude * next((factor for factor in (1, 2, 5) if factor * magnitude >= min_step), 10)
+    return [i * step for i in range(math.ceil(low / step), math.floor(high / step) + 1)]
+
+
+def format_tick(value: float) -> str:
+    """Format a result of `choose_ticks` without its rounding error.
+
+    >>> format_tick(3 * 0.1), format_tick(2e6)
+    ('0.3', '2,000,000')
+    """
+    return f"{value:,.12g}"
