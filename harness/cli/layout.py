@@ -10,11 +10,11 @@ from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
     EXIT_OK,
     EXIT_UNKNOWN,
+    STATUS_LABELS,
 )
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize
 
-STATUS_LABELS = {EXIT_OK: "PASS", EXIT_FAILED: "FAIL", EXIT_UNKNOWN: "UNKNOWN", EXIT_ERROR: "ERROR"}
 STATUS_COLORS = {
     EXIT_OK: "green",
     EXIT_FAILED: "red",

@@ -11,7 +11,16 @@ import click
 from weaklink.harness.cli.help_format import CommandWithExamples
 
 # Shards belong together if they agree on these parameters. The first three hold the plans.
-_SHARED_BY_SHARDS = ("plans", "names", "plan", "driver", "set_", "time_limit", "test_count")
+_SHARED_BY_SHARDS = (
+    "plans",
+    "names",
+    "plan",
+    "driver",
+    "set_",
+    "matrix",
+    "time_limit",
+    "test_count",
+)
 
 
 class ReportedCommand(CommandWithExamples):

@@ -30,6 +30,7 @@ from weaklink.harness.history.antithesis_assertions import (
     merge_coverage,
 )
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
 from weaklink.harness.report.evidence import (
     describe_caveats,
@@ -105,6 +106,8 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
 
 def _format_run_heading(outcome: RunResult, plan: Plan) -> str:
     details = [str(outcome.driver)]
+    if outcome.cell:
+        details.insert(0, format_cell(outcome.cell))
     if plan.hosts != "local":
         details.append(f"hosts {format_hosts(plan.hosts)}")
     details.append(f"seed {outcome.seed}")

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import (
     PlanError,
@@ -19,6 +22,8 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode, OptionError, Options, convert_fields
 from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.plan.matrix import MatrixCell, PlanMatrix
+from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.schema import (
     DEFAULT_NODES,
     DEFAULT_SERVICE,
@@ -39,7 +44,9 @@ from weaklink.harness.plan.yaml_source import (
     PlanNode,
     apply_override,
     build_tree,
+    list_top_level_keys,
     parse_yaml_file,
+    set_field,
     sort_issues,
 )
 
@@ -81,10 +88,68 @@ def read_plan(
 ) -> Plan:
     """Read a plan file without validating the options of its system, workload and faults.
 
+    Of a matrix, this returns the first cell.
+
     Raises:
         PlanError: If the file or the top level of the plan is invalid.
     """
+    if cells := expand_matrix(path, overrides, environ=environ):
+        overrides = [*overrides, *cells[0].selectors]
     return PlanDraft(path, overrides, environ).parse().require_valid()
+
+
+def expand_matrix(
+    source: PlanSource,
+    overrides: Sequence[str | FieldOverride] = (),
+    flags: Sequence[str] = (),
+    environ: Mapping[str, str] | None = None,
+) -> list[MatrixCell]:
+    """Return a plan's cells, or [] if it has no dimension that the overrides leave open.
+
+    To load a cell, append its selectors to the overrides. `flags` are the arguments of `--matrix`,
+    and the other arguments are those of `PlanDraft`.
+
+    Raises:
+        PlanError: If the matrix is malformed.
+    """
+    changes = list(map(_as_override, overrides))
+    keys = source if isinstance(source, Mapping) else list_top_level_keys(source)
+    if not (flags or "matrix" in keys or any(map(_edits_matrix, changes))):
+        return []  # The source may be a pipe, which can be read only once.
+    environ = os.environ if environ is None else environ
+    issues: list[ValidationIssue] = []
+    matrix = _extract_matrix(_read_tree(source, environ, issues), changes, environ, issues)
+    if issues:
+        raise PlanError(sort_issues(issues))
+    cells = matrix.list_cells(changes, flags)
+    return cells if cells[0].selectors else []
+
+
+def _read_tree(
+    source: PlanSource, environ: Mapping[str, str], issues: list[ValidationIssue], text: str = ""
+) -> PlanNode:
+    if isinstance(source, Mapping):
+        tree = build_tree(source)
+    else:
+        tree = parse_yaml_file(source, environ, issues, text)
+    tree.record_paths()
+    return tree
+
+
+def _edits_matrix(change: FieldOverride) -> bool:
+    return change.field.partition(".")[0] == "matrix"
+
+
+def _extract_matrix(
+    tree: PlanNode,
+    changes: Sequence[FieldOverride],
+    environ: Mapping[str, str],
+    issues: list[ValidationIssue],
+) -> PlanMatrix:
+    """Remove the key `matrix` from a tree, and return its value with the changes to it."""
+    for change in filter(_edits_matrix, changes):
+        apply_override(tree, change, environ, issues)
+    return PlanMatrix(tree.value.pop("matrix", PlanNode(None, tree.location)), environ)
 
 
 class PlanDraft:
@@ -99,7 +164,8 @@ class PlanDraft:
         text: YAML to read in place of the file's content.
 
     Raises:
-        PlanError: If the source is not a YAML mapping at all.
+        PlanError: If the source is not a YAML mapping at all, or if it has a matrix of which the
+            overrides do not select one cell.
     """
 
     def __init__(
@@ -112,20 +178,50 @@ class PlanDraft:
     ) -> None:
         self._environ = os.environ if environ is None else environ
         self._issues: list[ValidationIssue] = []
-        self._path: Path | None = None
-        if isinstance(source, Mapping):
-            self.tree = build_tree(source)
-        else:
-            self._path = source
-            self.tree = parse_yaml_file(source, self._environ, self._issues, text)
+        self._path = None if isinstance(source, Mapping) else source
+        self.tree = _read_tree(source, self._environ, self._issues, text)
         self._include_system_file()
-        self.tree.record_paths()
-        self.apply_overrides(overrides)
+
+        changes = list(map(_as_override, overrides))
+        self._cell = tuple(change for change in changes if change.label)
+        self._matrix_display = MatrixDisplay()
+        if self._cell or "matrix" in self.tree.value or any(map(_edits_matrix, changes)):
+            self._apply_cell(changes)
+        else:
+            self.apply_overrides(changes)
 
     def apply_overrides(self, overrides: Sequence[str | FieldOverride]) -> None:
         """Apply changes such as those of `--set`, in order."""
         for change in overrides:
             apply_override(self.tree, _as_override(change), self._environ, self._issues)
+            self._include_system_file()
+
+    def _apply_cell(self, changes: Sequence[FieldOverride]) -> None:
+        """Replace the matrix with the cell that the changes select, and apply the other changes.
+
+        A key is set before the keys inside it, so that `system` never discards `system.bug`.
+        """
+        matrix = _extract_matrix(self.tree, changes, self._environ, self._issues)
+        self._matrix_display = matrix.display
+        cell, *other_cells = matrix.list_cells(changes)
+        if other_cells:
+            example = shlex.join(f"{change.field}={change.text}" for change in cell.selectors)
+            message = (
+                f"expected one plan, but the matrix has {len(other_cells) + 1} cells; select one "
+                f"with an override (--set) for each dimension, such as {example}"
+            )
+            raise PlanError.from_location(matrix.location, message, OptionCode.CONFLICT)
+
+        edits: list[tuple[str, PlanNode | FieldOverride]] = list(cell.settings.items())
+        for change in changes:
+            if not (matrix.is_selector(change) or _edits_matrix(change)):
+                edits.append((change.field, change))
+        for field, edit in sorted(edits, key=lambda entry: entry[0].count(".")):
+            if isinstance(edit, PlanNode):
+                set_field(self.tree, field, edit, self._issues)
+                self._include_system_file()
+            else:
+                self.apply_overrides([edit])
 
     def keep_only_system(self) -> None:
         """Remove the workload, the faults and the checks, and make `live` the default driver."""
@@ -157,6 +253,8 @@ class PlanDraft:
                 plan = section.complete(plan, tree)
                 errors += section.check(plan, tree)
 
+        if plan and self._cell:
+            plan = replace(plan, cell=self._cell, matrix_display=self._matrix_display)
         return ParsedPlan(plan, tree, self._issues + _locate_errors(tree, errors, self._issues))
 
     def _include_system_file(self) -> None:
@@ -178,6 +276,7 @@ class PlanDraft:
                     code = OptionCode(issue.code)
                     self._issues.append(self.tree.locate_issue(("system",), message, code))
             self.tree.value["system"] = PlanNode(None, system.location)
+        self.tree.value["system"].record_paths(("system",))
 
 
 def _has_custom_system(tree: PlanNode) -> bool:
@@ -271,7 +370,7 @@ def _check_top_level(tree: PlanNode) -> Iterator[OptionError]:
     known_keys = _list_plan_keys()
     for key in tree.value:
         if key not in known_keys:
-            message = f"unknown key: {suggest_spelling(key, known_keys)}"
+            message = f"unknown key: {suggest_spelling(key, known_keys | {'matrix'})}"
             yield OptionError((key,), message, OptionCode.UNKNOWN_KEY)
 
 

@@ -37,8 +37,9 @@ from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
-from weaklink.harness.plan.yaml_source import PlanNode
+from weaklink.harness.plan.yaml_source import FieldOverride, PlanNode
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
@@ -57,7 +58,7 @@ DEFAULT_RATE = 100.0
 UNLIMITED_RATE = math.inf
 MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
-RESERVED_NAMES = ("current", "latest", "index.html", "failures.json", "README.md")
+RESERVED_NAMES = ("current", "latest", "index.html", "failures.json", "README.md", "matrices")
 SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
@@ -565,12 +566,21 @@ class Plan(PlanDocument):
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
         sections: The keys that optional packages define.
+        cell: The overrides that select this plan from a matrix, if it runs as part of one.
+        matrix_display: What the table of that matrix shows.
     """
 
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     shell_variables: Mapping[str, str | None] = {}
     sections: tuple[PlanSection, ...] = msgspec.field(default_factory=list_default_sections)
+    cell: tuple[FieldOverride, ...] = ()
+    matrix_display: MatrixDisplay = MatrixDisplay()
+
+    @property
+    def cell_labels(self) -> dict[str, str]:
+        """The plan's value in each dimension of its matrix. Empty if it is not part of one."""
+        return {selector.field: selector.label for selector in self.cell}
 
     def get_section(self, cls: type[SectionT]) -> SectionT:
         """Return the plan's section of a registered type."""

@@ -241,12 +241,14 @@ class FieldOverride(Struct, frozen=True):
         field: The dotted path of the field.
         text: The new value, as YAML.
         appends: Whether the value is added to the list in a top-level field.
+        label: The name of the value, if the change selects a cell of a matrix.
     """
 
     flag: str
     field: str
     text: str
     appends: bool = False
+    label: str = ""
 
 
 def sort_issues(issues: Iterable[ValidationIssue]) -> list[ValidationIssue]:
@@ -338,13 +340,10 @@ def is_out_of_range(value: Any) -> bool:
     return isinstance(value, (int, float)) and not abs(value) < MAX_NUMBER  # Also true for NaN.
 
 
-def apply_override(
-    tree: PlanNode,
-    override: FieldOverride,
-    environ: Mapping[str, str],
-    issues: list[ValidationIssue],
-) -> None:
-    """Set one field of `tree` in place, creating any missing parent mappings.
+def parse_override(
+    override: FieldOverride, environ: Mapping[str, str], issues: list[ValidationIssue]
+) -> PlanNode | None:
+    """Return the new value of an override, or None if it is not YAML.
 
     Variables are expanded from `environ`, as in the file. Problems are appended to `issues`.
     """
@@ -366,19 +365,36 @@ def apply_override(
                 location, override.field, f"not a YAML value: {detail}", OptionCode.INVALID_YAML
             )
         )
-        return
+        return None
     new = (
         PlanNode(None, location)
         if value is None
         else PlanNode(value.value, location, value.source_text, spelling=value.spelling)
     )
     new.record_paths(tuple(override.field.split(".")))
+    return new
+
+
+def apply_override(
+    tree: PlanNode,
+    override: FieldOverride,
+    environ: Mapping[str, str],
+    issues: list[ValidationIssue],
+) -> None:
+    """Change `tree` in place. The other arguments are those of `parse_override`."""
+    new = parse_override(override, environ, issues)
+    if new is None:
+        return
     if override.appends and (old := tree.child(override.field)) and old.value is not None:
         items = old.value if isinstance(old.value, list) else [old]
         new = PlanNode([*items, new], old.location, path=old.path)
-    problem = _set_at_path(tree, override.field.split("."), new, location)
-    if problem:
-        issues.append(ValidationIssue(location, override.field, problem, OptionCode.UNKNOWN_KEY))
+    set_field(tree, override.field, new, issues)
+
+
+def set_field(tree: PlanNode, field: str, new: PlanNode, issues: list[ValidationIssue]) -> None:
+    """Set the value at a dotted path, creating any missing parents, or append to `issues`."""
+    if problem := _set_at_path(tree, field.split("."), new, new.location):
+        issues.append(ValidationIssue(new.location, field, problem, OptionCode.UNKNOWN_KEY))
 
 
 def _set_at_path(

@@ -13,6 +13,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
 from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.evidence import describe_evidence
 from weaklink.harness.report.warnings import explain_outcome, order_failures_first
 from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
@@ -71,7 +72,7 @@ def write_junit_xml(
         )
         for run in runs:
             suite.append(case := _build_test_case(run, skipped_exit_codes))
-            if shows_titles:
+            if shows_titles and not run.cell:
                 case.set("name", _sanitize_xml(run.title))
     for test in extra_tests:
         _add_test(root, test)
@@ -155,6 +156,8 @@ def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml
     The run is marked as skipped if its exit code is in `skipped_exit_codes`.
     """
     name = f"seed {run.seed} ({run.driver})"
+    if run.cell:
+        name = _sanitize_xml(f"{format_cell(run.cell)}, {name}")
     case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
     caveats = [("disabled", str(check)) for check in run.evidence.disabled]
     caveats += [("gap", str(gap)) for gap in run.gaps]

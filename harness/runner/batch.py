@@ -57,7 +57,7 @@ def run_with_overrides(
             command=command or format_repro_command(plan, overrides),
             retention=Retention.ALL if reports_all else Retention.HISTORIES,
             plot=overrides.plot,
-            is_single_run=plan.test_count == 1,
+            is_single_run=plan.test_count == 1 and not plan.cell,
             on_status=on_status,
             on_verdict=on_verdict,
             replay_failure=replay_failure,

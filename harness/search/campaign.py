@@ -223,7 +223,7 @@ class Campaign(Generic[R]):
         finally:
             events = self._recover_interrupted_runs()
             if gaps := self._source.list_gaps():
-                plans = join_truncated(plan.name for plan in self._source.plans)
+                plans = join_truncated(dict.fromkeys(plan.name for plan in self._source.plans))
                 name = f"{plans} {self._options.executor.shard}".strip()
                 self._stats.search_gaps = {name: list(gaps)}
             reasons = self._source.get_accepted_reasons()

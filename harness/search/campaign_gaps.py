@@ -12,6 +12,7 @@ from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import OK
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.search.fuzz_support import get_fuzz_support
@@ -46,7 +47,10 @@ _EXPECTED_OF_RANDOM_PLANS = frozenset(
 def find_plans_not_run(plans: Sequence[Plan], indexes: Collection[int]) -> Iterator[Gap]:
     """Yield a gap for the plans at `indexes`, which is accepted only if they all accept it."""
     if missed := [plans[index] for index in sorted(indexes)]:
-        names = ", ".join(plan.name for plan in missed)
+        names = ", ".join(
+            f"{plan.name} ({format_cell(plan.cell_labels)})" if plan.cell else plan.name
+            for plan in missed
+        )
         yield Gap(
             GapCode.PLANS_NOT_RUN,
             f"{pluralize(len(missed), 'plan')} of {len(plans):,} never ran: {names}",

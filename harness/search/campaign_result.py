@@ -14,6 +14,7 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.tunables import SettingValue
+from weaklink.harness.runner.publishing.matrices import MatrixResult
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.signature import FailureSignature
@@ -50,6 +51,7 @@ class CampaignResult(Struct, frozen=True):
         fault_runs: For `fuzz`, the number of generated runs in which each fault was applied.
         missing_fault_pairs: The pairs of tolerated faults that were never active at the same time.
             None unless `fuzz` tested a system that declares its tolerated faults.
+        matrices: For `chaos`, the result of each plan that has a matrix.
     """
 
     exit_code: int
@@ -65,6 +67,7 @@ class CampaignResult(Struct, frozen=True):
     failed_plan_files: Sequence[Path] = ()
     fault_runs: Mapping[str, int] = {}
     missing_fault_pairs: Sequence[FaultPair] | None = None
+    matrices: Sequence[MatrixResult] = ()
 
     @property
     def passed(self) -> bool:

@@ -11,6 +11,7 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.publishing.matrices import MatrixCollector
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import find_plans_not_run
@@ -39,6 +40,9 @@ class _ChaosSource(CaseSource[CampaignResult]):
         self._first_seed = options.choose_first_seed()
         self._indices = options.executor.select_shard(count())
         self._not_run = options.select_required_plans(len(self.plans))
+        self._matrices = MatrixCollector(
+            self.plans, self.overrides, is_shard=bool(options.executor.shard), is_search=True
+        )
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(pluralize(len(self.plans), "plan"), self._first_seed)
@@ -49,11 +53,16 @@ class _ChaosSource(CaseSource[CampaignResult]):
         return PlannedRun(replace(plan, seed=self._first_seed + index), base_file=plan.path)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
-        self._not_run = {index for index in self._not_run if self.plans[index].path != plan.path}
+        self._not_run = {
+            index
+            for index in self._not_run
+            if self.plans[index].path != plan.path or self.plans[index].cell != plan.cell
+        }
+        self._matrices.add(result, plan)
         return RunAssessment(result)
 
     def list_gaps(self) -> Sequence[Gap]:
         return list(find_plans_not_run(self.plans, self._not_run))
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
-        return campaign
+        return replace(campaign, matrices=self._matrices.save())

@@ -187,13 +187,24 @@ def _load_base_plans(
             str(file)
             for file in plan_loader.find_plans_for_system(name, plan_loader.plan_search_roots())
         ]
-        plans += plan_loader.load_runnable_plans(system_plans or [name], overrides)
+        plans += _detach_cells(plan_loader.load_runnable_plans(system_plans or [name], overrides))
     if base_plans := select_base_plans(plans):
         return base_plans, [plan.name for plan in plans if plan not in base_plans]
     message = (
         "every plan already expects a failure; fuzzing needs a base plan that is expected to pass"
     )
     raise UserError(f"{', '.join(names)}: {message}")
+
+
+def _detach_cells(plans: Sequence[Plan]) -> Iterator[Plan]:
+    """Turn the cells of a matrix into numbered plans, whose variations belong to no cell."""
+    numbers = Counter[str]()
+    for plan in plans:
+        if plan.cell:
+            numbers[plan.name] += 1
+            yield replace(plan, name=f"{plan.name}-{numbers[plan.name]}", cell=())
+        else:
+            yield plan
 
 
 def _excuse_rejected_settings(

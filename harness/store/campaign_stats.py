@@ -88,6 +88,7 @@ class SavedRunSummary(Struct):
     results: dict[str, _SavedCheck] = {}
     evidence: _SavedEvidence = _SavedEvidence()
     assertion_coverage: dict[str, AssertionCoverage] = {}
+    cell: dict[str, str] = {}
     directory: str = ""
     start_time: datetime = datetime.min
     read_error: str = ""

@@ -13,6 +13,7 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.file_ownership import FAILURE_DATABASE, check_replaceable
+from weaklink.harness.store.matrix_record import delete_search_matrices
 from weaklink.harness.store.run_directory import (
     delete_run_directory,
     exclusive_lock,
@@ -90,6 +91,7 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
     """
     try:
         ensure_inside(results_dir, results_dir / campaign_stats.TALLIES_DIRECTORY)
+        delete_search_matrices(results_dir, now - RUN_RETENTION)
         all_stats = campaign_stats.load_tallies(results_dir)
         expired = {
             path: entry for path, entry in all_stats.items() if now - entry.ended > RUN_RETENTION

@@ -28,7 +28,15 @@ _RESULTS_FILES = {
     "index.html": INDEX_PAGE,
     "failures.json": FAILURE_DATABASE,
 }
-_RESULTS_ENTRIES = (*_RESULTS_FILES, RUN_LOG_FILE, "latest", "current", "sessions", "sweeps")
+_RESULTS_ENTRIES = (
+    *_RESULTS_FILES,
+    RUN_LOG_FILE,
+    "latest",
+    "current",
+    "sessions",
+    "sweeps",
+    "matrices",
+)
 _MANIFEST = ".weaklink"
 
 # A report's signatures come after its summary, which may be long.

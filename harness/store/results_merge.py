@@ -13,9 +13,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.store import campaign_stats, failure_db
+from weaklink.harness.store import campaign_stats, failure_db, matrix_record
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     PLAN_FILE,
@@ -28,7 +30,7 @@ from weaklink.harness.store.triage import FAILURES_FILE, MAX_EXAMPLES, FailureRe
 
 
 def copy_job_results(job_dir: Path, results_dir: Path) -> None:
-    """Add a job's runs, statistics and known failures to `results_dir`.
+    """Add a job's runs, statistics, matrices and known failures to `results_dir`.
 
     Raises:
         UserError: If the job's results are damaged or have a newer format.
@@ -39,6 +41,13 @@ def copy_job_results(job_dir: Path, results_dir: Path) -> None:
         ensure_inside(job_dir, path)
         text = _rename_runs(safe_read_bytes(path).decode(errors="replace"), renamed)
         write_atomic(_prepare_target(results_dir, path.relative_to(job_dir)), text)
+
+    for directory in matrix_record.list_matrix_directories(job_dir):
+        matrix = matrix_record.load_matrix(directory)
+        runs = tuple(
+            replace(run, directory=renamed.get(run.directory, run.directory)) for run in matrix.runs
+        )
+        matrix_record.save_matrix(results_dir, directory.name, replace(matrix, runs=runs))
 
     if (job_dir / FAILURES_FILE).exists():
         ensure_inside(job_dir, job_dir / FAILURES_FILE)

@@ -148,6 +148,7 @@ class RunResult(Struct, frozen=True):
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
         changed_settings: How each built-in database differed from a stock server.
         accepted_reason: Why this failed run does not fail `chaos` or `fuzz`, or "".
+        cell: The value of each dimension, if the run was part of a matrix.
     """
 
     plan: str
@@ -176,6 +177,7 @@ class RunResult(Struct, frozen=True):
     sections: tuple[ResultSection, ...] = ()
     remedy: str = ""
     accepted_reason: str = ""
+    cell: Mapping[str, str] = {}
 
     def find_section(self, section_type: type[SectionT]) -> SectionT | None:
         """Return the section of this type, or None if the result has none."""

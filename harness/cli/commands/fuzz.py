@@ -15,6 +15,7 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
+from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.runner.reproduction.repro_command import (
@@ -86,6 +87,8 @@ def _print_event(options: CampaignOptions, event: SearchEvent) -> None:
 def _print_result(result: CampaignResult) -> None:
     if result.triage is None:
         return
+    for matrix in result.matrices:
+        print_matrix_summary(matrix)
     retried = set(result.retried) - result.accepted.keys()
     paragraphs = _format_failure_groups(result.triage, result.failures, retried)
     paragraphs += map(_format_accepted_runs, result.accepted.values())

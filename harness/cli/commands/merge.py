@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.runner.publishing.merging import merge_jobs
@@ -32,6 +33,8 @@ def merge_results(job_dirs: Sequence[Path], job_results: Sequence[str], results_
         for entry in merged.triage.unseen_acceptances:
             lines += [f"not seen: {entry.signature}", entry.advice]
         lines += dict.fromkeys(entry.advice for entry in merged.triage.obsolete_acceptances)
+    for matrix in merged.matrices:
+        print_matrix_summary(matrix)
     echo(merged.title)
     for line in lines:
         echo(f"  {sanitize_line(line)}")

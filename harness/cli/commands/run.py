@@ -12,12 +12,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_OK, STATUS_LABELS, combine_exit_codes
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.layout import STATUS_LABELS
+from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
@@ -25,6 +26,7 @@ from weaklink.harness.runner.executors.execution import LOCAL_EXECUTOR, Executor
 from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.publishing.matrices import MatrixCollector
 from weaklink.harness.runner.publishing.reports import refresh_index, write_reports
 from weaklink.harness.runner.reproduction.replay import ReplaySetup, compare_histories
 from weaklink.harness.store.run_evidence import RunEvidence
@@ -42,7 +44,8 @@ def run_plans(
     """Run each plan `test_count` times with consecutive seeds, and return the exit code.
 
     If a plan runs more than once, its passing runs without an anomaly get a report only with
-    `--plot`. If the user interrupts, the completed runs are still reported.
+    `--plot`. The cells of a matrix share one summary. If the user interrupts, the completed runs
+    are still reported.
     """
     outcomes: list[RunResult] = []
     built = plan_loader.build_plans(names, overrides)
@@ -51,11 +54,16 @@ def run_plans(
     if not runs:
         echo("this shard has no runs", err=True)
     jobs = min(len(runs), executor.parallelism(plans))
+    matrices = MatrixCollector(plans, overrides, is_shard=bool(executor.shard))
+
+    def record_result(outcome: RunResult, plan: Plan) -> None:
+        outcomes.append(outcome)
+        matrices.add(outcome, plan)
 
     def print_result(outcome: RunResult, plan: Plan) -> None:
         counter.pause()
         _print_outcome(outcome, plan, as_json=as_json, more_follows=True)
-        outcomes.append(outcome)
+        record_result(outcome, plan)
 
     try:
         if jobs > 1 or executor.dask_scheduler:
@@ -69,12 +77,17 @@ def run_plans(
                     on_progress=counter.update,
                 )
         else:
-            outcomes.extend(
-                run_and_print(entry, overrides, as_json=as_json, more_follows=len(runs) > 1)
-                for entry in runs
-            )
+            for entry in runs:
+                outcome = run_and_print(
+                    entry, overrides, as_json=as_json, more_follows=len(runs) > 1
+                )
+                record_result(outcome, as_plan(entry))
     finally:
+        saved_matrices = matrices.save()
         write_reports(outcomes, overrides.results_dir, junit_path)
+        if not as_json:
+            for matrix in saved_matrices:
+                print_matrix_summary(matrix)
 
     if not as_json and len(outcomes) > 1:
         coverage_lines = summary.format_uncovered_assertions(
@@ -101,7 +114,8 @@ def run_and_print(
     """
     plan = as_plan(runnable)
     # A live run may execute in a subprocess, which cannot write to a replaced `sys.stdout`.
-    prints_status = not as_json and (plan.driver.deterministic or sys.stdout is sys.__stdout__)
+    has_summary = not (as_json or plan.cell)
+    prints_status = has_summary and (plan.driver.deterministic or sys.stdout is sys.__stdout__)
     outcome, has_status_line = run_in_user_namespace(
         partial(_run_with_progress, overrides, command, prints_status=prints_status), runnable
     )
@@ -137,7 +151,8 @@ def _run_with_progress(
         with suppress(OSError):  # The run must still be saved. The summary reports the error.
             has_status_line = summary.print_run_status(verdicts, plan)
 
-    display = show_run_progress(plan, f"{plan.name} (seed {plan.seed})")
+    details = filter(None, [format_cell(plan.cell_labels), f"seed {plan.seed}"])
+    display = show_run_progress(plan, f"{plan.name} ({', '.join(details)})")
     with ExitStack() as stack:
         stack.enter_context(display)
         outcome = run_with_overrides(
@@ -169,8 +184,10 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
             document["error"] = asdict(outcome.error)
         if outcome.replay:
             document["replay"] = outcome.replay
+        if outcome.cell:
+            document["cell"] = outcome.cell
         echo_json(document)
-    else:
+    elif outcome.error or not plan.cell:  # A matrix's table has the rest.
         summary.print_run_summary(outcome, plan, more_follows=more_follows)
 
 
@@ -199,7 +216,7 @@ def replay_run(replay: ReplaySetup) -> int:
 
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
     """Return one line for each run that did not pass, with the command that reproduces it."""
-    failed = [outcome for outcome in outcomes if outcome.exit_code]
+    failed = [outcome for outcome in outcomes if outcome.exit_code and not outcome.cell]
     return [f"{STATUS_LABELS[run.exit_code]}  {run.plan}: {run.reproduce}" for run in failed]
 
 

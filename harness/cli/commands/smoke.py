@@ -17,6 +17,7 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.runner.plans import plan_loader
@@ -57,6 +58,8 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
         echo(format_block(f"end of the log of {node}", list(map(_shorten, lines))) + "\n")
     operations = sum(step.kind == "operation" for step in result.steps)
     details = ["smoke run", plan.driver.value, pluralize(operations, "operation")]
+    if plan.cell:
+        details.insert(0, format_cell(plan.cell_labels))
     print_status_line(result.exit_code, format_status_line(result.exit_code, plan.name, details))
     for step in result.steps:
         if not step.is_ok:

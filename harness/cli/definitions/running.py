@@ -15,6 +15,7 @@ from weaklink.harness.cli.definitions.shared import (
     jobs_option,
     json_option,
     junit_xml_option,
+    matrix_option,
     plans_argument,
     results_dir_option,
     run_argument,
@@ -29,6 +30,7 @@ from weaklink.harness.cli.reported_command import ReportedCommand
 
 @define_command(
     "weaklink run demo-craq",
+    "weaklink run craq-kill-tail --matrix nodes=3,5,7",
     "weaklink run my-store.yaml --smoke",
     "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
     cls=ReportedCommand,
@@ -45,6 +47,7 @@ from weaklink.harness.cli.reported_command import ReportedCommand
     help="Number of runs of each plan, with consecutive seeds. Default: from the plan.",
 )
 @set_option
+@matrix_option
 @accept_gap_option
 @jobs_option
 @shard_option
@@ -71,6 +74,7 @@ def run(
     time_limit: str | None,
     test_count: int | None,
     set_: tuple[str, ...],
+    matrix: tuple[str, ...],
     accept_gap: tuple[str, ...],
     jobs: int | None,
     shard: str,
@@ -100,6 +104,7 @@ def run(
         hosts,
         plot=plot,
         accept_gaps=accept_gap,
+        matrix=matrix,
     )
     if smoke:
         from weaklink.harness.cli.commands.smoke import run_smoke_tests

@@ -15,6 +15,7 @@ from weaklink.harness.cli.definitions.shared import (
     hosts_option,
     jobs_option,
     junit_xml_option,
+    matrix_option,
     max_time_option,
     plans_argument,
     random_seed_option,
@@ -135,6 +136,7 @@ def fuzz(
 @hosts_option
 @random_seed_option
 @set_option
+@matrix_option
 @accept_gap_option
 @jobs_option
 @shard_option
@@ -149,6 +151,7 @@ def chaos(
     hosts: str | None,
     seed: int | None,
     set_: tuple[str, ...],
+    matrix: tuple[str, ...],
     accept_gap: tuple[str, ...],
     jobs: int | None,
     shard: str,
@@ -176,6 +179,7 @@ def chaos(
             results_dir=results_dir,
             hosts=hosts,
             accept_gaps=accept_gap,
+            matrix=matrix,
         ),
         parse_duration_option("--max-time", max_time),
         ExecutorConfig(jobs, shard, dask_scheduler),

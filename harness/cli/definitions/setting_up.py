@@ -8,6 +8,7 @@ from weaklink.harness.cli.definitions.shared import (
     define_command,
     driver_option,
     json_option,
+    matrix_option,
     plans_argument,
     set_option,
 )
@@ -18,19 +19,25 @@ from weaklink.harness.cli.help_format import argument
 @plans_argument
 @driver_option
 @set_option
+@matrix_option
 @click.option(
     "--explain",
     is_flag=True,
     help="Also print each plan's text, and what will happen to which nodes and when.",
 )
 def validate(
-    plans: tuple[str, ...], driver: str | None, set_: tuple[str, ...], explain: bool
+    plans: tuple[str, ...],
+    driver: str | None,
+    set_: tuple[str, ...],
+    matrix: tuple[str, ...],
+    explain: bool,
 ) -> int:
     """Check plans for errors without running them."""
     from weaklink.harness.cli.commands import list_plans
     from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
-    list_plans.validate_plans(plans, PlanOverrides(driver, set_options=set_), explain=explain)
+    overrides = PlanOverrides(driver, set_options=set_, matrix=matrix)
+    list_plans.validate_plans(plans, overrides, explain=explain)
     return 0
 
 

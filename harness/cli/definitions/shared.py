@@ -112,6 +112,13 @@ set_option = click.option(
     metavar="KEY=VALUE",
     help="Override a plan key, such as nodes=5. Repeatable.",
 )
+matrix_option = click.option(
+    "--matrix",
+    multiple=True,
+    metavar="KEY=A,B,...",
+    help="Compare several values of a plan key, such as nodes=3,5,7. Repeat it to get every "
+    "combination.",
+)
 accept_gap_option = click.option(
     "--accept-gap",
     multiple=True,

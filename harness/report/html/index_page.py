@@ -27,10 +27,13 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
+from weaklink.harness.report.matrix_table import MatrixTable
 from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.store.job_status import JobStatus, load_session_status
+from weaklink.harness.store.matrix_record import PAGE_FILE, PLOT_FILE, load_matrices
 from weaklink.harness.store.run_directory import find_first_plot, write_atomic
 from weaklink.harness.store.run_result import capitalize_sentence, first_clause
 from weaklink.harness.store.triage import (
@@ -87,6 +90,7 @@ class RunTableRow(Struct, frozen=True):
     link: str
     directory: str
     has_report: bool
+    cell: str = ""
 
 
 class LatestRunCard(Struct, frozen=True):
@@ -94,6 +98,16 @@ class LatestRunCard(Struct, frozen=True):
 
     run: RunTableRow
     thumbnail: Path | None
+
+
+class MatrixCard(Struct, frozen=True):
+    """A saved matrix, with the paths of its page and its plot."""
+
+    table: MatrixTable
+    outcome: str
+    css_class: str
+    page: Path
+    plot: Path
 
 
 class VerdictCount(Struct, frozen=True):
@@ -156,6 +170,8 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
         uncovered_assertions=triage.uncovered_assertions,
         search_gaps=triage.search_gaps,
         latest_runs=_select_latest_runs(results_dir, rows, sessions),
+        matrices=_list_matrices(results_dir),
+        max_matrix_cards=MAX_LATEST_RUNS,
         rows=rows,
         initial_rows=INITIAL_ROW_COUNT,
         executable=executable,
@@ -221,6 +237,7 @@ def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
         link=quote(os.fsencode(f"{run.directory}/{page}")),
         directory=run.directory,
         has_report=has_report,
+        cell=sanitize_line(format_cell(run.cell)),
     )
 
 
@@ -239,13 +256,26 @@ def _select_latest_runs(
     results_dir: Path, rows: Sequence[RunTableRow], sessions: Sequence[SessionSummary]
 ) -> list[LatestRunCard]:
     """Return cards for the latest session's runs with a report. The lists start with the newest."""
-    reported = [row for row in rows if row.has_report]
+    # A matrix has one card for all its cells. Only those with an anomaly also get their own.
+    reported = [row for row in rows if row.has_report and (row.summary or not row.cell)]
     if sessions:
         reported = [row for row in reported if row.started >= sessions[0].start_time]
     return [
         LatestRunCard(row, _find_thumbnail(results_dir / row.directory))
         for row in reported[:MAX_LATEST_RUNS]
     ]
+
+
+def _list_matrices(results_dir: Path) -> list[MatrixCard]:
+    cards = []
+    for directory, record in load_matrices(results_dir).items():
+        table = MatrixTable(record)
+        outcome = EXIT_DESCRIPTIONS[table.exit_code]
+        css_class = _CSS_CLASS_BY_EXIT_CODE.get(table.exit_code, "unsure")
+        cards.append(
+            MatrixCard(table, outcome, css_class, directory / PAGE_FILE, directory / PLOT_FILE)
+        )
+    return cards
 
 
 def _find_thumbnail(run_dir: Path) -> Path | None:

@@ -72,6 +72,7 @@ def summarize_verdicts(
         duration_s=round(start.elapsed_s(), 3),
         ops=len(run.history.calls),
         reproduce="",
+        cell=run.plan.cell_labels,
     )
 
 

@@ -23,7 +23,7 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.install_hints import require_libraries
-from weaklink.harness.base.log import write_traceback
+from weaklink.harness.base.log import log_warning, write_traceback
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.redaction import SecretRedactor
@@ -86,8 +86,13 @@ class ExecutorConfig(Struct, frozen=True):
         """Return the number of parallel runs, or 0 to let the Dask cluster decide.
 
         The local default is one run per CPU if all plans are simulated. Otherwise it is 1, because
-        live runs compete for CPU time and ports.
+        live runs compete for CPU time and ports. Live cells of a matrix would distort each other's
+        figures, so they always run one at a time.
         """
+        if any(plan.cell and not plan.driver.deterministic for plan in plans):
+            if self.jobs and self.jobs > 1:
+                log_warning("note: --jobs is ignored, because live cells run one at a time")
+            return 1
         if self.jobs or self.dask_scheduler:
             return self.jobs or 0
         return available_cpus() if all(plan.driver.deterministic for plan in plans) else 1
@@ -267,4 +272,5 @@ def error_result(
         signature=error_signature(plan, error),
         summary=format_error_headline(error),
         error=error,
+        cell=plan.cell_labels,
     )

@@ -14,10 +14,11 @@ from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.plan.parser import PlanDraft, read_plan
+from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.parser import PlanDraft, PlanSource, expand_matrix, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
-from weaklink.harness.plan.yaml_source import FieldOverride
+from weaklink.harness.plan.yaml_source import FieldOverride, list_top_level_keys
 from weaklink.harness.runner.building.build import load_built_plan, load_plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
@@ -27,6 +28,7 @@ from weaklink.harness.store.file_ownership import is_results_directory
 from weaklink.systems import get_system_traits
 
 T = TypeVar("T")
+SourceT = TypeVar("SourceT", bound=PlanSource)
 
 MAX_PLANS_IN_HINT = 8  # An error message lists at most this many plan names.
 USER_PLANS_DIR = Path("plans")
@@ -48,6 +50,7 @@ class PlanOverrides(Struct, frozen=True):
     fuzz_targets: tuple[str, ...] = ()  # The arguments of `fuzz`, which generates a plan per seed.
     plot: bool = False
     accept_gaps: tuple[str, ...] = ()
+    matrix: tuple[str, ...] = ()
 
     def to_list(self) -> list[str | FieldOverride]:
         """Return these command-line flags as a list of changes to apply to a plan.
@@ -168,7 +171,7 @@ def _load_each(
     overrides: PlanOverrides,
     load: Callable[[Path, Sequence[str | FieldOverride]], T],
 ) -> list[T]:
-    """Call `load` on each plan file that `names` refer to, and return the results.
+    """Call `load` on each plan or cell that `names` refer to, and return the results.
 
     Raise a single PlanError with the problems of all the plans.
     """
@@ -182,11 +185,45 @@ def _load_each(
             continue
         for path in paths:
             try:
-                plans.append(load(path, overrides.to_list()))
+                plans += load_cells(path, overrides, load)
             except PlanError as error:
                 issues |= dict.fromkeys(error.issues)
     if issues:
         raise PlanError(list(issues))
+    return plans
+
+
+def load_cells(
+    source: SourceT,
+    overrides: PlanOverrides,
+    load: Callable[[SourceT, Sequence[str | FieldOverride]], T],
+) -> list[T]:
+    """Call `load` for each cell of a plan's matrix, or once if it has none.
+
+    Raises:
+        PlanError: With each distinct problem, and a cell that has it unless all do.
+    """
+    changes = overrides.to_list()
+    cells = expand_matrix(source, changes, overrides.matrix)
+    if not cells:
+        return [load(source, changes)]
+
+    plans = []
+    cells_by_issue: dict[ValidationIssue, list[str]] = {}
+    for cell in cells:
+        try:
+            plans.append(load(source, [*changes, *cell.selectors]))
+        except PlanError as error:
+            name = format_cell({selector.field: selector.label for selector in cell.selectors})
+            for issue in error.issues:
+                cells_by_issue.setdefault(issue, []).append(name)
+    issues = []
+    for issue, names in cells_by_issue.items():
+        others = f", and {len(names) - 1} more" if len(names) > 1 else ""
+        scope = f" (in the cell {names[0]}{others})" if len(names) < len(cells) else ""
+        issues.append(issue._replace(message=issue.message + scope))
+    if issues:
+        raise PlanError(issues)
     return plans
 
 
@@ -295,7 +332,8 @@ def _has_name(path: Path, root: Path, name: str) -> bool:
 def find_plans_for_system(system: str, roots: Sequence[Path]) -> list[Path]:
     """Return the plans for a system that are in these directories or their subdirectories.
 
-    A plan hides those with the same relative path in later directories.
+    A plan hides those with the same relative path in later directories. Plans with a matrix are
+    left out, because their cells may have several systems.
     """
     by_relative_path: dict[Path, Path] = {}
     for root in roots:
@@ -305,7 +343,11 @@ def find_plans_for_system(system: str, roots: Sequence[Path]) -> list[Path]:
     candidates = [
         file for file in files if system in file.read_text(encoding="utf-8", errors="replace")
     ]
-    return [file for file in candidates if read_plan(file).system.name == system]
+    return [
+        file
+        for file in candidates
+        if "matrix" not in list_top_level_keys(file) and read_plan(file).system.name == system
+    ]
 
 
 def list_plans_recursively(root: Path) -> list[Path]:

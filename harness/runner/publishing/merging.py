@@ -13,6 +13,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.report.html.index_page import format_triage_title
+from weaklink.harness.runner.publishing.matrices import MatrixResult, render_merged_matrices
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.store import campaign_stats, failure_db, job_status, results_merge
 from weaklink.harness.store.file_ownership import check_results_directory
@@ -22,11 +23,12 @@ from weaklink.harness.store.triage import ACTIVE_STATES, TriageReport, load_tria
 
 
 class MergeResult(Struct, frozen=True):
-    """The merged results, and the page that shows them."""
+    """The merged results, the page that shows them, and the matrices that have new runs."""
 
     triage: TriageReport
     status: JobStatus
     page: Path
+    matrices: Sequence[MatrixResult] = ()
 
     @property
     def title(self) -> str:
@@ -80,13 +82,14 @@ def merge_jobs(
         triage = load_triage(results_dir, executable_name())
         job_status.save_merged_jobs(results_dir, jobs, triage.sessions)
         status = job_status.load_job_status(results_dir, triage.sessions)
+        matrices = render_merged_matrices(results_dir)
         page = report.write_results_index(results_dir, executable_name(), status)
     except OSError as error:
         raise UserError(
             f"{error.filename or results_dir}: cannot merge the results: {error.strerror}",
             code=ErrorCode.RESULTS_UNWRITABLE,
         ) from None
-    return MergeResult(triage, status, page)
+    return MergeResult(triage, status, page, matrices)
 
 
 def _merge_directories(job_dirs: Sequence[Path], results_dir: Path) -> list[MergedJob]:

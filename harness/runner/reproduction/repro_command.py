@@ -34,7 +34,7 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
         argv += ["--hosts", overrides.hosts]
     if overrides.time_limit is not None:
         argv += ["--time-limit", overrides.time_limit]
-    for assignment in overrides.set_options:
+    for assignment in _list_assignments(plan, overrides):
         if not assignment.startswith("test_count="):
             argv += ["--set", assignment]
     for code in overrides.accept_gaps:
@@ -42,6 +42,15 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
     return format_env_prefix(plan.shell_variables) + shlex.join(argv)
+
+
+def _list_assignments(plan: Plan, overrides: PlanOverrides) -> list[str]:
+    """Return the arguments of `--set`, in the order in which they were applied."""
+    assignments = list(overrides.set_options)
+    if plan.cell:
+        assignments += [f"{selector.field}={selector.text}" for selector in plan.cell]
+        assignments.sort(key=lambda assignment: assignment.partition("=")[0].count("."))
+    return assignments
 
 
 def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:

@@ -1,0 +1,124 @@
+"""Measure a figure in the runs of a matrix's cell, and format it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from statistics import median
+from typing import NamedTuple
+
+from weaklink.harness.analysis.performance import MIN_REQUESTS, OperationFigures, PhaseFigures
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
+from weaklink.harness.store.matrix_record import MatrixRun
+
+NO_VALUE = "-"
+PERCENTILES = {
+    MatrixFigure.P50: 50,
+    MatrixFigure.P95: 95,
+    MatrixFigure.P99: 99,
+    MatrixFigure.MAX: 100,
+}
+# The headings of the figures that do not belong to one operation.
+RUN_FIGURES = {
+    MatrixFigure.MESSAGES: "messages/op",
+    MatrixFigure.BUSIEST_NODE_MESSAGES: "busiest node's messages/op",
+    MatrixFigure.ROLE_CHANGES: "role changes",
+}
+
+
+class SeedRange(NamedTuple):
+    """A figure over several seeds. The latency of a request that was not served is infinite."""
+
+    median: float
+    low: float
+    high: float
+
+
+class FigureColumn(NamedTuple):
+    """A figure of one operation in one phase. Latencies are in milliseconds."""
+
+    figure: MatrixFigure
+    phase: RunPhase
+    operation: str = ALL_OPERATIONS
+
+    @property
+    def heading(self) -> str:
+        """The column's name in a table."""
+        if self.figure in RUN_FIGURES:
+            return RUN_FIGURES[self.figure]
+        is_total = self.operation == ALL_OPERATIONS
+        if self.figure is MatrixFigure.THROUGHPUT:
+            return "ops/s" if is_total else f"{self.operation}/s"
+        return str(self.figure) if is_total else f"{self.operation} {self.figure}"
+
+    def summarize(self, runs: Sequence[MatrixRun]) -> SeedRange | None:
+        """Return the median and the range over the runs that measured anything.
+
+        The result is None if one of them lacks this figure. A run with too few requests is often
+        the slowest, so the others alone would flatter the cell.
+        """
+        values = []
+        for run in runs:
+            if run.performance.phases:
+                value = self._measure(run)
+                if value is None:
+                    return None
+                values.append(value)
+        return SeedRange(median(values), min(values), max(values)) if values else None
+
+    def format_value(self, runs: Sequence[MatrixRun]) -> str:
+        """Format the figure of a cell, as in "2.1 ms (1.9-2.4)"."""
+        summary = self.summarize(runs)
+        if summary is None:
+            return NO_VALUE
+        text, low, high = map(format_number, summary)
+        if self.figure in PERCENTILES and math.isfinite(summary.median):
+            text += " ms"
+        return text if low == high else f"{text} ({low}-{high})"
+
+    def _measure(self, run: MatrixRun) -> float | None:
+        if self.figure is MatrixFigure.ROLE_CHANGES:
+            return run.role_changes
+        phase = select_phase(run, self.phase)
+        if phase is None:
+            return None
+        if self.figure is MatrixFigure.MESSAGES:
+            return phase.messages.per_operation if phase.messages else None
+        if self.figure is MatrixFigure.BUSIEST_NODE_MESSAGES:
+            return phase.messages.busiest_per_operation if phase.messages else None
+        figures = {**phase.operations, ALL_OPERATIONS: phase.total}.get(self.operation)
+        return self._measure_operation(figures) if figures else None
+
+    def _measure_operation(self, figures: OperationFigures) -> float | None:
+        if self.figure is MatrixFigure.THROUGHPUT:
+            return figures.throughput
+        if self.figure is MatrixFigure.UNSERVED:
+            return figures.unserved
+        if figures.requests < MIN_REQUESTS[PERCENTILES[self.figure]]:
+            return None
+        latency = getattr(figures, f"{self.figure}_ns")
+        return math.inf if latency is None else latency / MS
+
+
+def select_phase(run: MatrixRun, phase: RunPhase) -> PhaseFigures | None:
+    """Return a run's figures in a phase. A run without faults is the baseline for every phase."""
+    phases = run.performance.phases
+    return phases.get(RunPhase.ALL if is_fault_free(run) else phase)
+
+
+def is_fault_free(run: MatrixRun) -> bool:
+    """Return whether a run was measured, and had no fault in that time."""
+    return run.performance.phases.keys() == {RunPhase.BEFORE, RunPhase.ALL}
+
+
+def format_number(value: float) -> str:
+    """Round a figure for display.
+
+    >>> list(map(format_number, [0.12345, 3.0, 12345.6, math.inf]))
+    ['0.123', '3', '12,346', 'unserved']
+    """
+    if math.isinf(value):
+        return "unserved"
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
