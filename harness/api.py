@@ -1,27 +1,33 @@
-"""The library entry points, `weaklink.run` and `weaklink.start`."""
+"""The library entry points, `weaklink.run`, `weaklink.run_matrix` and `weaklink.start`."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import sys
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
 from weaklink.harness.cluster.client import BaseCluster
 from weaklink.harness.cluster.system_loader import load_system
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.yaml_source import build_tree
+from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries
-from weaklink.harness.runner.building.plan_builder import BuiltPlan
+from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.runner.executors.subprocess_run import (
     run_in_subprocess,
     run_in_user_namespace,
 )
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import simulates_user_code
+from weaklink.harness.runner.publishing.matrices import MatrixCollector, MatrixResult
 from weaklink.harness.runner.publishing.reports import refresh_index
 from weaklink.harness.runner.reproduction.repro_command import (
     format_current_command,
@@ -38,6 +44,7 @@ def run(
     """Run a plan once, and check the recorded history.
 
     A simulated run that fails is repeated once. The result's `replay` says whether it reproduced.
+    If the plan has a matrix, select one cell with the overrides, or use `run_matrix`.
 
     Args:
         plan: The path of a plan file, the name of a bundled plan, or a mapping with the same keys
@@ -55,6 +62,78 @@ def run(
         InfrastructureError: If the nodes cannot be started.
     """
     return load_and_run_plan(plan, overrides, Path(results_dir))[0]
+
+
+def run_matrix(
+    plan: str | Path | Mapping[str, Any],
+    *overrides: str,
+    matrix: Mapping[str, Sequence[Any]] | None = None,
+    jobs: int | None = None,
+    results_dir: str | Path = "results",
+) -> MatrixResult:
+    """Run each cell of a plan's matrix `test_count` times, and save a page, a plot and a CSV file.
+
+    Example:
+        result = weaklink.run_matrix("craq-kill-tail", matrix={"nodes": [3, 5, 7]})
+        assert result.passed, result.table
+
+    Args:
+        plan: A plan file, the name of a bundled plan, or a mapping; see `run`.
+        *overrides: Overrides in the syntax of `weaklink run --set`, such as "test_count=5".
+        matrix: Dimensions to add or replace, as with `--matrix`: a list of values for each key.
+        jobs: The number of parallel runs. None means one for each CPU. Live cells, and those of
+            a mapping, run one at a time.
+        results_dir: The directory in which the runs and the report are saved.
+
+    Returns:
+        The result. A cell whose nodes cannot be started has the exit code 255.
+
+    Raises:
+        UserError: Before anything runs, if there is no matrix, or a cell or an argument is invalid.
+    """
+    if jobs is not None and jobs < 1:
+        raise UserError(f"jobs: expected at least 1, got {jobs}")
+    flags = plan_loader.PlanOverrides(
+        set_options=overrides,
+        results_dir=Path(results_dir),
+        matrix=tuple(_format_dimension(key, values) for key, values in (matrix or {}).items()),
+    )
+    source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
+    cells = plan_loader.load_cells(source, flags, load_built_plan)
+    for built in cells:
+        require_plan_libraries(built.plan, built.system)
+    plans = [built.plan for built in cells]
+    if not plans[0].cell:
+        raise UserError(f"{plans[0].name} has no matrix: pass `matrix`, or use `weaklink.run`")
+
+    collector = MatrixCollector(plans, flags)
+    runs = list(map(as_plan, list_runs(cells)))
+    try:
+        if all(map(_can_use_subprocess, plans)):
+            executor = ExecutorConfig(jobs)
+            workers = min(len(runs), executor.parallelism(plans))
+            run_in_parallel(
+                runs, flags, executor, workers, on_result=collector.add, on_progress=lambda *_: None
+            )
+        else:
+            execute = partial(run_with_overrides, flags, command=format_current_command())
+            for cell in runs:
+                collector.add(run_in_user_namespace(execute, cell), cell)
+    finally:
+        results = collector.save()
+        refresh_index(flags.results_dir)
+    return results[0]
+
+
+def _format_dimension(key: str, values: Sequence[Any]) -> str:
+    """Convert a dimension to the argument of `--matrix`."""
+    import yaml
+
+    if isinstance(values, str) or not isinstance(values, Sequence):
+        raise UserError(f"matrix: expected a list of values for {key}, got {values!r}")
+    data = build_tree(list(values), f".matrix.{key}").to_builtins()
+    text = yaml.safe_dump(data, default_flow_style=True, sort_keys=False, width=sys.maxsize)
+    return f"{key}={text.strip().removeprefix('[').removesuffix(']')}"
 
 
 def start(
@@ -100,10 +179,8 @@ def load_and_run_plan(
     command = (
         format_repro_command(loaded_plan, flags) if loaded_plan.path else format_current_command()
     )
-    # A plan defined in code refers to objects of this process, which a test may have modified.
-    can_use_subprocess = loaded_plan.path and not loaded_plan.system.name.startswith("__main__:")
     needs_subprocess = (
-        can_use_subprocess
+        _can_use_subprocess(loaded_plan)
         and not is_hash_seed_fixed()
         and simulates_user_code(loaded_plan, built.system)
     )
@@ -114,6 +191,11 @@ def load_and_run_plan(
         return run_in_user_namespace(execute, built), loaded_plan
     finally:
         refresh_index(results_dir)
+
+
+def _can_use_subprocess(plan: Plan) -> bool:
+    # A plan defined in code refers to objects of this process, which a test may have modified.
+    return plan.path is not None and not plan.system.name.startswith("__main__:")
 
 
 def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> RunResult:

@@ -10,7 +10,7 @@ configuration.
 from __future__ import annotations
 
 import sys
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,11 +19,12 @@ import pytest
 
 if TYPE_CHECKING:
     from weaklink.harness.cluster.client import BaseCluster
+    from weaklink.harness.runner.publishing.matrices import MatrixResult
     from weaklink.harness.store.run_result import RunResult
 
 
 class WeaklinkFixture:
-    """Provides `weaklink.run` and `weaklink.start` to one test.
+    """Provides `weaklink.run`, `weaklink.run_matrix` and `weaklink.start` to one test.
 
     An optional package adds methods by registering a subclass in `SUBCLASSES`.
 
@@ -54,6 +55,27 @@ class WeaklinkFixture:
         result, loaded_plan = load_and_run_plan(plan, overrides, self._directory / "results")
         if result.exit_code:
             pytest.fail(strip_control_chars(format_run_summary(result, loaded_plan)), pytrace=False)
+        return result
+
+    def run_matrix(
+        self,
+        plan: str | Path | Mapping[str, Any],
+        *overrides: str,
+        matrix: Mapping[str, Sequence[Any]] | None = None,
+        jobs: int | None = None,
+    ) -> MatrixResult:
+        """Run every cell of a matrix, and fail the test with its table unless all of them pass.
+
+        The arguments are those of `weaklink.run_matrix`.
+        """
+        from weaklink.harness.api import run_matrix
+        from weaklink.harness.cli.matrix_summary import format_matrix_summary
+        from weaklink.harness.history.formatting import strip_control_chars
+
+        results_dir = self._directory / "results"
+        result = run_matrix(plan, *overrides, matrix=matrix, jobs=jobs, results_dir=results_dir)
+        if not result.passed:
+            pytest.fail(strip_control_chars(format_matrix_summary(result)), pytrace=False)
         return result
 
     def start(

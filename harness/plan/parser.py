@@ -213,9 +213,11 @@ class PlanDraft:
             raise PlanError.from_location(matrix.location, message, OptionCode.CONFLICT)
 
         edits: list[tuple[str, PlanNode | FieldOverride]] = list(cell.settings.items())
-        for change in changes:
-            if not (matrix.is_selector(change) or _edits_matrix(change)):
-                edits.append((change.field, change))
+        edits += [
+            (change.field, change)
+            for change in changes
+            if not (matrix.is_selector(change) or _edits_matrix(change))
+        ]
         for field, edit in sorted(edits, key=lambda entry: entry[0].count(".")):
             if isinstance(edit, PlanNode):
                 set_field(self.tree, field, edit, self._issues)

@@ -69,8 +69,8 @@ def format_matrix_csv(record: MatrixRecord) -> str:
             "invalid_checks": " ".join(run.invalid_checks),
             "role_changes": run.role_changes,
         }
-        for figures in list(_list_figures(run)) or [{}]:
-            rows.append((run, outcome | figures))
+        measurements = list(_list_figures(run)) or [{}]
+        rows += [(run, outcome | figures) for figures in measurements]
 
     names = list(dict.fromkeys(name for _, values in rows for name in values))
     dimensions = [f"matrix.{name}" if name in names else name for name in record.dimensions]

@@ -179,10 +179,9 @@ class MatrixTable:
         if in_whole_run != unserved:
             counts["unserved (whole run)"] = in_whole_run
         counts[role_changes.heading] = self._format_column(role_changes)
-        for heading, values in counts.items():
-            if set(values) - {"0", NO_VALUE}:
-                texts[heading] = values
-        return texts
+        return texts | {
+            heading: values for heading, values in counts.items() if set(values) - {"0", NO_VALUE}
+        }
 
     def _format_column(self, column: FigureColumn) -> list[str]:
         return [column.format_value(row.runs) for row in self.rows]
@@ -240,11 +239,9 @@ class MatrixTable:
         if any(column.summarize(row.runs) is None for column in self.columns for row in finished):
             notes.append(f"`{NO_VALUE}`: a run had too few requests, or did not measure this.")
         known = self._list_operations()
-        for name in self.record.display.operations:
-            if known and name not in (*known, ALL_OPERATIONS):
-                notes.append(
-                    f"Warning: no run has the operation {name!r}, only {', '.join(known)}."
-                )
+        absent = ", ".join(sorted(set(self.record.display.operations) - {*known, ALL_OPERATIONS}))
+        if known and absent:
+            notes.append(f"Warning: no run has the operation {absent}, only {', '.join(known)}.")
 
         runs_by_remark: dict[str, list[MatrixRun]] = {}
         for run in self.record.runs:

@@ -41,7 +41,7 @@ _HOMES = {
     "checker.run.thresholds": "ThresholdChecker",
     "checker.transactions": "TransactionChecker",
     "checker.zookeeper": "ZooKeeperChecker",
-    "harness.api": "run start",
+    "harness.api": "run run_matrix start",
     "harness.base.durations": "SECOND parse_duration",
     "harness.base.errors": "FaultError InfrastructureError InvariantViolationError",
     "harness.base.options": "Duration OptionError Options",
@@ -63,6 +63,7 @@ _HOMES = {
     "harness.history.history": "History dump_jsonl",
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",
+    "harness.runner.publishing.matrices": "MatrixResult",
     "harness.search.api": "chaos fuzz",
     "harness.search.campaign_result": "CampaignResult",
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"

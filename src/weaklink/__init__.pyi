@@ -54,7 +54,7 @@ from weaklink.checker.run.stats import StatsChecker as StatsChecker
 from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
 from weaklink.checker.transactions import TransactionChecker as TransactionChecker
 from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
-from weaklink.harness.api import run as run
+from weaklink.harness.api import run as run, run_matrix as run_matrix
 from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration
 from weaklink.harness.base.errors import (
     FaultError as FaultError,
@@ -135,6 +135,7 @@ from weaklink.harness.history.op import (
     ok as ok,
 )
 from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
+from weaklink.harness.runner.publishing.matrices import MatrixResult as MatrixResult
 from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
 from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
 from weaklink.harness.search.events import (

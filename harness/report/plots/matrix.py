@@ -208,10 +208,10 @@ class _FigurePanels:
                 axes.xaxis.set_major_formatter("{x:,.10g}")
 
     def _add_legend(self, figure: Figure) -> None:
-        handles = {}
+        handles: dict[str, Any] = {}
         for axes in figure.axes:
-            for handle, label in zip(*axes.get_legend_handles_labels(), strict=True):
-                handles[label] = handle
+            artists, labels = axes.get_legend_handles_labels()
+            handles.update(zip(labels, artists, strict=True))
         if not handles:
             return
         labels = sorted(handles, key=lambda label: label in _CAVEAT_MARKERS)

@@ -14,6 +14,7 @@ from weaklink import checker, nemesis, systems, workloads
 from weaklink.harness.base.options import Options, compile_shape, options_type
 from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
+from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.schema import (
     SERVICES,
     LogRules,
@@ -77,12 +78,15 @@ def plan_json_schema() -> JsonSchema:
     for key, schema in typed.items():
         description = root["properties"][key]["description"]
         root["properties"][key] = annotate(schema, {"description": description})
+    root["properties"]["matrix"] = _matrix_schema(builder)
     for key, schema in root["properties"].items():
         if key not in root["required"]:  # An optional key without a value has its default.
             keywords = {
                 keyword: schema.pop(keyword, None) for keyword in ("description", "default")
             }
             root["properties"][key] = annotate({"if": {"type": "null"}, "else": schema}, keywords)
+    # A matrix may supply the required keys.
+    root["allOf"] = [{"if": {"required": ["matrix"]}, "else": {"required": root.pop("required")}}]
     by_system = _workload_schema(builder)
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -90,6 +94,27 @@ def plan_json_schema() -> JsonSchema:
         **root,
         **by_system,
         "definitions": dict(sorted(builder.definitions.items())),
+    }
+
+
+def _matrix_schema(builder: SchemaBuilder) -> JsonSchema:
+    """Return the JSON Schema for the structure of `matrix`, but not for the values in it."""
+    cells = _one_or_many({"type": "object"})
+    return {
+        "description": "Runs the plan with every combination of these values, and compares the "
+        "runs. Each key is a path with a list of values, or a name with named sets of keys.",
+        "type": "object",
+        "properties": {
+            "include": {"description": "Further cells, or further keys for some cells.", **cells},
+            "exclude": {"description": "The cells to leave out.", **cells},
+            "show": builder.build_struct(MatrixDisplay),
+        },
+        "additionalProperties": {
+            "type": ["array", "object"],
+            "minItems": 1,
+            "minProperties": 1,
+            "additionalProperties": {"type": ["object", "null"]},
+        },
     }
 
 
@@ -216,7 +241,7 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
     }
     is_unknown = _has_key("system", {"anyOf": [_SYSTEM_FILE, named(VARIABLE)]})
     cases = [
-        (is_unknown, {"anyOf": [default, *tables.values()]}),
+        ({"anyOf": [is_unknown, {"required": ["matrix"]}]}, {"anyOf": [default, *tables.values()]}),
         (runs_as_service, tables[SERVICES]),
         *((system_is(name), table) for name, table in tables.items()),
     ]
