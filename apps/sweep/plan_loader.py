@@ -9,7 +9,7 @@ from weaklink.apps.compose.compose_plan import derive_compose_plan, is_compose_f
 from weaklink.apps.compose.container_spec import EntryChoice
 from weaklink.apps.sweep.command_workload import remove_dependent_properties, replace_workload
 from weaklink.harness.base.errors import PlanWarning, UserError
-from weaklink.harness.plan.parser import PlanDraft
+from weaklink.harness.plan.parser import PlanDraft, expand_matrix
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.plan_builder import PlanBuilder
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_plan_files
@@ -36,6 +36,8 @@ def load_sweep_plan(
         draft = derive_compose_plan(paths[0], overrides.to_list(), command, entry)
     elif entry and isinstance(entry, str):
         raise UserError(f"--entry needs a Compose file; in {name}, set the workload's `service`")
+    elif expand_matrix(paths[0]):
+        raise UserError(f"{name}: a sweep needs a plan without a `matrix`")
     else:
         draft = PlanDraft(paths[0])
 

@@ -31,6 +31,7 @@ def format_plan_reference() -> str:
     definitions = schema["definitions"]
     # The schema selects the type of `workload` by the system, outside `properties`.
     schema["properties"]["workload"]["$ref"] = "workload"
+    schema["required"] = schema["allOf"][0]["else"]["required"]  # Unless a matrix has them.
     blocks = [_INTRODUCTION, "## Top-level keys", _format_keys(schema)]
     for kind, introduction in _SECTION_INTRODUCTIONS.items():
         blocks += [f"## {kind.capitalize()}s", introduction]

@@ -273,6 +273,7 @@ def _read_dimension(name: str, node: PlanNode) -> _Dimension:
             values.append(_make_value(name, label, _require_mapping(child, expected)))
     else:
         for label, child in zip(label_values(node.value), node.value, strict=True):
+            child.record_paths(node.path or ())  # A misspelled key is then reported only once.
             values.append(_make_value(name, label, {name: child}))
     _reject_duplicates(values, node)
     return _Dimension(values, {value.label: value for value in values}, has_names)

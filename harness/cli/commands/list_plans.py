@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import groupby
 from pathlib import Path
 from textwrap import indent
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.history.formatting import sanitize_line, strip_control_chars
-from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.parser import expand_matrix, read_plan
 from weaklink.harness.plan.schema import NO_WORKLOAD, Plan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import list_component_names, list_validation_notes
@@ -50,18 +52,25 @@ def _format_plans(directory: Path, words: Sequence[str]) -> list[str]:
     for path in plan_loader.list_plans_in(directory):
         try:
             plan = read_plan(path)
+            cells = expand_matrix(path)
         except PlanError as error:
             summary = f"invalid: {error.issues[0]}"
             components = []
         else:
-            summary = f"{sanitize_line(plan.title) or plan.system.name}{_format_expectations(plan)}"
+            detail = _format_matrix_size(len(cells)) if cells else _format_expectations(plan)
+            summary = f"{sanitize_line(plan.title) or plan.system.name}{detail}"
             components = [spec.name for spec in (plan.system, plan.workload, *plan.nemesis)]
+            components += [selector.label for cell in cells for selector in cell.selectors]
         if _matches(" ".join([path.stem, summary, *components]), words):
             rows.append((path.stem, summary))
     if not rows:
         return []
     width = max(len(name) for name, _ in rows)
     return [f"plans in {directory}/:", *(f"  {name:<{width}}  {text}" for name, text in rows)]
+
+
+def _format_matrix_size(cell_count: int) -> str:
+    return f" (a matrix of {pluralize(cell_count, 'cell')})"
 
 
 def _format_expectations(plan: Plan) -> str:
@@ -82,23 +91,37 @@ def validate_plans(
     Raises:
         PlanError: With all problems in all plans.
     """
-    for plan in plan_loader.load_plans_or_systems(names, overrides):
+    plans = plan_loader.load_plans_or_systems(names, overrides)
+    for _, group in groupby(plans, key=lambda plan: plan.path):
+        cells = list(group)
+        plan = cells[0]
         if plan.workload.name == NO_WORKLOAD:
             echo(f"{plan.path}: ok: {plan.name}")
             echo("  Note: only the system was validated. `weaklink run` also needs a `workload`")
             continue
-        expected = _format_expectations(plan) or " (expects every check valid)"
-        echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{expected}")
-        for note in list_validation_notes(plan):
+        detail = _format_expectations(plan) or " (expects every check valid)"
+        if plan.cell:
+            detail = _format_matrix_size(len(cells))
+        echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{detail}")
+        for note in dict.fromkeys(note for cell in cells for note in list_validation_notes(cell)):
             echo(f"  Note: {note}")
         if explain:
-            _print_explanation(plan)
+            _print_explanation(cells)
 
 
-def _print_explanation(plan: Plan) -> None:
+def _print_explanation(cells: Sequence[Plan]) -> None:
+    """Print the text of a plan, and describe its run. Of a matrix, describe the first cell."""
     from weaklink.harness.runner.plans.plan_description import describe_plan
 
+    plan = cells[0]
     assert plan.path is not None
     text = plan.path.read_text(encoding="utf-8-sig", errors="replace").rstrip()
-    lines = ["", indent(text, "    "), "", *describe_plan(plan), ""]
+    lines = ["", indent(text, "    "), ""]
+    if plan.cell:
+        lines.append("Cells:")
+        lines += [
+            f"  {format_cell(cell.cell_labels)}{_format_expectations(cell)}" for cell in cells
+        ]
+        lines += ["", "The first cell (select another with --set):"]
+    lines += [*describe_plan(plan), ""]
     echo(strip_control_chars("\n".join(lines)))

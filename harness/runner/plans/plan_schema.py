@@ -107,7 +107,7 @@ def _matrix_schema(builder: SchemaBuilder) -> JsonSchema:
         "properties": {
             "include": {"description": "Further cells, or further keys for some cells.", **cells},
             "exclude": {"description": "The cells to leave out.", **cells},
-            "show": builder.build_struct(MatrixDisplay),
+            "show": builder.build(compile_shape(MatrixDisplay)),
         },
         "additionalProperties": {
             "type": ["array", "object"],

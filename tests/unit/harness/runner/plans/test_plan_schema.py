@@ -20,7 +20,7 @@ from tests.support.paths import ROOT, repository_plans
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
-from weaklink.harness.plan.parser import PlanDraft, read_plan
+from weaklink.harness.plan.parser import PlanDraft, expand_matrix, read_plan
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.runner.building.build import load_plan
@@ -72,6 +72,12 @@ def test_optional_key_without_a_value_is_accepted(key: str) -> None:
     assert schema_errors({**BASE_PLAN, key: None}) == []
 
 
+def test_matrix_can_supply_the_required_keys() -> None:
+    matrix = {"protocol": {"chain": {"system": "craq"}}, "nodes": [3, 5], "exclude": [{"nodes": 3}]}
+    assert schema_errors({"workload": "register", "matrix": matrix}) == []
+    assert schema_errors({"workload": "register"}) != []
+
+
 def test_schema_rejects_an_empty_request_path() -> None:
     assert schema_errors({**BASE_PLAN, "system": {**PROGRAM, "join": {"get": "/"}}}) == []
     assert schema_errors({**BASE_PLAN, "system": {**PROGRAM, "join": {"get": ""}}}) != []
@@ -114,6 +120,8 @@ def test_schema_accepts(changes: dict[str, Any]) -> None:
         {"nemesis": [{"fault": "packet", "loss": 2}]},
         {"nemesis": {"fault": "my.module:flood", "interval": "often"}},
         {"nodes": 0},
+        {"matrix": {"nodes": 3}},
+        {"matrix": {"nodes": [3], "show": {"figures": "p42"}}},
     ],
 )
 def test_schema_rejects(changes: dict[str, Any]) -> None:
@@ -146,7 +154,8 @@ def option_identity(plan: dict[str, Any], path: OptionPath) -> tuple[object, ...
 @cache
 def valid_plans() -> dict[Path, dict[str, Any]]:
     """Return the repository's plans as data, without those that need a missing program or file."""
-    plans = {path: PlanDraft(path).tree.to_builtins() for path in repository_plans()}
+    paths = [path for path in repository_plans() if not expand_matrix(path)]
+    plans = {path: PlanDraft(path).tree.to_builtins() for path in paths}
     return {path: plan for path, plan in plans.items() if not error_codes(plan)}
 
 
