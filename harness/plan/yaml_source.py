@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import lru_cache
 from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any
@@ -272,8 +271,10 @@ def parse_yaml_file(
     """
     import yaml
 
+    from weaklink.harness.plan.yaml_composer import compose_document
+
     try:
-        node = _compose_document(derived_text or _read_text(path))
+        node = compose_document(derived_text or _read_text(path))
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, path) from None
     except RecursionError:
@@ -295,8 +296,10 @@ def list_top_level_keys(path: Path) -> set[str]:
     """Return the keys of the YAML mapping in a regular file, if it has one."""
     import yaml
 
+    from weaklink.harness.plan.yaml_composer import compose_document
+
     try:
-        node = _compose_document(_read_text(path)) if path.is_file() else None
+        node = compose_document(_read_text(path)) if path.is_file() else None
     except (PlanError, yaml.YAMLError, RecursionError):
         return set()
     entries = node.value if isinstance(node, yaml.MappingNode) else ()
@@ -443,14 +446,6 @@ def _unreadable_error(path: Path, message: str) -> PlanError:
     return PlanError.from_location(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
 
 
-@lru_cache(maxsize=256)
-def _compose_document(text: str) -> yaml.Node | None:
-    """Parse YAML into shared nodes. A search reads each plan twice: to select it and to load it."""
-    import yaml
-
-    return yaml.SafeLoader(text).get_single_node()
-
-
 def _read_text(path: Path) -> str:
     """Return the text of a plan file, or raise PlanError if it is unreadable or not plain text."""
     try:
@@ -473,6 +468,8 @@ def _read_text(path: Path) -> str:
             path, f"the file is not UTF-8 text (byte {error.start} is invalid)"
         ) from None
     for number, line in enumerate(text.splitlines(), 1):
+        if line.isprintable():
+            continue
         bad = next((c for c in line if not (c.isprintable() or c in "\t\ufeff")), None)
         if bad is not None:
             message = f"not a YAML file: it contains the unprintable character {bad!r}"
@@ -634,10 +631,12 @@ class _TreeBuilder:
             return self.report_issue(
                 location, field, f"{surrogate[0]!r} is a UTF-16 surrogate, not a character"
             )
-        has_variables = any(match["name"] for match in _VARIABLE.finditer(node.value))
+        has_variables = "$" in node.value and any(
+            match["name"] for match in _VARIABLE.finditer(node.value)
+        )
         source_text = node.value if has_variables else ""
         tag = node.tag
-        if text != node.value and node.style is None:
+        if text != node.value and not node.style:
             resolve: Callable[..., str] = self.loader.resolve
             tag = resolve(yaml.ScalarNode, text, (True, False))
         if tag == _TIMESTAMP_TAG or (tag in _NUMBER_TAGS and _SEXAGESIMAL_OR_OCTAL.match(text)):

@@ -99,10 +99,9 @@ def list_component_names() -> Iterable[tuple[str, list[str]]]:
     yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
     yield "workloads", list(workloads.REGISTRY)
     for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
-        yield (
-            f"workloads of {system}",
-            [name for name in factories if factories[name] is not workloads.REGISTRY.get(name)],
-        )
+        general = workloads.REGISTRY.import_paths  # Looking up a workload would import it.
+        names = [name for name, path in factories.import_paths.items() if path != general.get(name)]
+        yield f"workloads of {system}", names
     yield "faults", list(nemesis.REGISTRY)
     yield "checkers", ["linearizable", *checker.REGISTRY]
     yield "models", list_model_names()
