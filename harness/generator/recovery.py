@@ -136,8 +136,8 @@ class UntilRecovered(Struct, frozen=True):
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass a history event to the observer and to both generators."""
         self.observer.record(event)
-        parts = (self.clients, self.nemesis)
-        ops, faults = (part.update(ctx, event) if part.wants_events else part for part in parts)
+        ops = self.clients.update(ctx, event) if self.clients.wants_events else self.clients
+        faults = self.nemesis.update(ctx, event) if self.nemesis.wants_events else self.nemesis
         return replace(self, clients=ops, nemesis=faults)
 
 

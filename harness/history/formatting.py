@@ -26,6 +26,7 @@ QUERY_OPS = (*READ_OPS, *REMOVAL_OPS, "contains", "generate", "exists")
 WRITE_OPS = ("write", "put", "cas")
 ZNODE_OPS = ("create", "delete", "setData", "check", "exists", "getData", "getChildren")
 MAX_MICRO_OPS = 12  # The limit for describing a transaction in a sentence.
+_JSON_ENCODER = json.JSONEncoder(ensure_ascii=False)
 
 
 class UnquotedText(str):
@@ -56,18 +57,11 @@ class PhraseTemplate(Struct, frozen=True):
 
         Each value is cut to `max_width` characters, and a transaction to `max_parts` steps.
         """
-        parts = (
-            [
-                join_truncated(
-                    (part.format_label(max_width - 4, max_parts) for part in self.parts), max_parts
-                )
-            ]
-            if self.parts
-            else []
-        )
-        return self.short.format(
-            *parts, *(format_unquoted(item, max_width) for item in self.values)
-        )
+        texts = [format_unquoted(item, max_width) for item in self.values]
+        if self.parts:
+            labels = [part.format_label(max_width - 4, max_parts) for part in self.parts]
+            texts.insert(0, join_truncated(labels, max_parts))
+        return self.short.format(*texts)
 
 
 class CallDescription(Struct, frozen=True):
@@ -102,6 +96,12 @@ class CallDescription(Struct, frozen=True):
         """The whole description, such as "write 7 by process 1 was acknowledged at 5 ms"."""
         time_suffix = "" if self.end_time is None else f" at {format_duration(self.end_time)}"
         return f"{self} {self.outcome}{time_suffix}"
+
+    def format_label(self, max_width: int = 28, max_parts: int = 3) -> str:
+        """Format the request and its outcome as a short label; see `format_call_label`."""
+        request = self.request.format_label(max_width, max_parts)
+        outcome = self.outcome.format_label(max_width, max_parts)
+        return f"{request} {outcome}".rstrip()
 
 
 def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
@@ -138,9 +138,7 @@ def format_call_label(call: Call, max_width: int = 28, max_parts: int = 3) -> st
     `max_width` limits the characters of each value, and `max_parts` limits how many steps of a
     transaction are shown.
     """
-    description = describe_call(call)
-    phrases = description.request, description.outcome
-    return " ".join(phrase.format_label(max_width, max_parts) for phrase in phrases).rstrip()
+    return describe_call(call).format_label(max_width, max_parts)
 
 
 def format_route(*calls: Call) -> str:
@@ -280,11 +278,13 @@ def format_value(item: Any, max_width: int = 40) -> str:
     """
     if item is None:
         return "nothing"
+    if type(item) is int:  # The most common case.
+        return truncate_end(str(item), max_width)
     if isinstance(item, UnquotedText):
         text = sanitize_line(item) or '""'
         return text if len(text) <= max_width else "..." + text[3 - max_width :]
     try:
-        text = strip_control_chars(json.dumps(to_json_data(item), ensure_ascii=False))
+        text = strip_control_chars(_JSON_ENCODER.encode(to_json_data(item)))
     except (TypeError, ValueError):
         text = sanitize_line(str(item))
     is_sequence = isinstance(item, (str, list, tuple)) and type(item) is not FrozenMap

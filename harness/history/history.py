@@ -98,7 +98,10 @@ class Call(Struct, frozen=True, gc=False):
     @property
     def served_by(self) -> str:
         """The node that responded, or else the node that was addressed, or "" if unknown."""
-        return next((op.node for op in (self.last_op, self.invoke) if isinstance(op.node, str)), "")
+        for op in (self.last_op, self.invoke):
+            if isinstance(op.node, str):
+                return op.node
+        return ""
 
     @property
     def position(self) -> int | None:

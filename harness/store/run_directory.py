@@ -120,11 +120,11 @@ class RunDirectory:
             return
         line = encode_jsonl_line(op)
         written = 0
-        with self._recording_write_errors(HISTORY_FILE):
-            try:
-                while written < len(line):
-                    written += os.write(self._history_fd, line[written:])
-            except OSError:
+        try:
+            while written < len(line):
+                written += os.write(self._history_fd, line[written:])
+        except OSError:
+            with self._recording_write_errors(HISTORY_FILE):
                 os.ftruncate(self._history_fd, os.fstat(self._history_fd).st_size - written)
                 raise
 

@@ -298,16 +298,16 @@ def format_edn(value: Any) -> str:
     """
     if type(value) is int:  # The most common case.
         return repr(value)
-    value = thaw(value)
     if value is None:
         return "nil"
+    if isinstance(value, str):
+        text = value.replace("\\", "\\\\").replace('"', '\\"')
+        return '"' + text.replace("\n", "\\n").replace("\t", "\\t").replace("\r", "\\r") + '"'
+    value = thaw(value)
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, (int, float)):
         return _NON_FINITE_FLOATS.get(repr(value)) or repr(value)
-    if isinstance(value, str):
-        text = value.replace("\\", "\\\\").replace('"', '\\"')
-        return '"' + text.replace("\n", "\\n").replace("\t", "\\t").replace("\r", "\\r") + '"'
     if isinstance(value, Mapping):
         entries = (f"{format_edn(key)} {format_edn(member)}" for key, member in value.items())
         return "{" + ", ".join(entries) + "}"

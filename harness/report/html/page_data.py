@@ -20,7 +20,8 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import (
-    format_call_label,
+    CallDescription,
+    describe_call,
     format_op_error,
     format_unquoted,
     sanitize_line,
@@ -273,6 +274,7 @@ def _build_faults(history: History, faults: Sequence[FaultInterval]) -> list[Pag
 
 def _build_operation(call: Call, run_end: Nanos) -> PageOperation:
     op = call.invoke
+    description = describe_call(call)
     return PageOperation(
         index=op.index,
         process=sanitize_line(f"process {op.process}"),
@@ -280,12 +282,12 @@ def _build_operation(call: Call, run_end: Nanos) -> PageOperation:
         start=op.time,
         end=call.completion.time if call.completion else run_end,
         outcome=call.outcome,
-        text=format_call_label(call),
-        facts=_list_call_facts(call),
+        text=description.format_label(),
+        facts=_list_call_facts(call, description),
     )
 
 
-def _list_call_facts(call: Call) -> dict[str, str]:
+def _list_call_facts(call: Call, description: CallDescription) -> dict[str, str]:
     op = call.invoke
     last = call.last_op
     values = {
@@ -301,10 +303,11 @@ def _list_call_facts(call: Call) -> dict[str, str]:
         for name, value in values.items()
         if value is not UNSET and value is not None
     }
-    whole_label = format_call_label(call, max_parts=MAX_TRANSACTION_PARTS)
-    if whole_label != format_call_label(call):
-        facts.pop("argument", None)
-        facts["in full"] = truncate_end(whole_label, MAX_LINE_CHARS)
+    if description.request.parts:
+        whole_label = description.format_label(max_parts=MAX_TRANSACTION_PARTS)
+        if whole_label != description.format_label():
+            facts.pop("argument", None)
+            facts["in full"] = truncate_end(whole_label, MAX_LINE_CHARS)
     if last.error is not UNSET:
         facts["error"] = format_op_error(last.error, 120)
     return facts

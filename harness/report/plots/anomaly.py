@@ -183,7 +183,7 @@ class _AnomalyPlot:
     def _draw_header(self, title: str, sentence: Sequence[str], notes: Sequence[str]) -> None:
         """Draw the title, the lines of the anomaly's description (`sentence`), and notes."""
         axes = self.axes
-        axes.add_patch(_make_rectangle(_MARGIN, 18, 5, 18, RED, "none", 0))
+        axes.add_artist(_make_rectangle(_MARGIN, 18, 5, 18, RED, "none", 0))
         text = truncate_to_width(sanitize_line(title), WIDTH - 2 * _MARGIN - 14, 15, "bold")
         axes.text(_MARGIN + 13, 27, text, size=15, weight="bold", va="center")
         for i, line in enumerate(sentence):
@@ -278,7 +278,7 @@ class _AnomalyPlot:
         )
         if is_bold and is_response_ignored:
             patch.set_linestyle((0, (3, 2)))
-        self.axes.add_patch(patch)
+        self.axes.add_artist(patch)
         if bar.text:
             self._draw_bar_label(bar, y, is_bold)
         if is_violation:
@@ -313,7 +313,7 @@ class _AnomalyPlot:
         end = min(bar.x1, self.right)
         x = min(max((bar.x0 + end - tag_width) / 2, self.left), self.right - tag_width)
         top = y + _BAR_HEIGHT / 2 + 3
-        self.axes.add_patch(
+        self.axes.add_artist(
             _make_rounded_bar(x, x + tag_width, top + 6.5, 6.5, RED, "none", 0, 1.0, 6)
         )
         style: dict[str, Any] = {"ha": "center", "va": "center", "color": "white", "zorder": 7}
@@ -374,7 +374,7 @@ class _AnomalyPlot:
         for outcome in OUTCOME_COLORS:
             if outcome not in outcomes:
                 continue
-            axes.add_patch(_make_rectangle(x, y - 4.5, 14, 9, OUTCOME_COLORS[outcome], "none", 0))
+            axes.add_artist(_make_rectangle(x, y - 4.5, 14, 9, OUTCOME_COLORS[outcome], "none", 0))
             axes.text(x + 19, y, OUTCOME_LABELS[outcome], size=8, va="center", color=MUTED_COLOR)
             x += 19 + measure_text(OUTCOME_LABELS[outcome], 8) + 16
         for kind in MARK_COLORS:

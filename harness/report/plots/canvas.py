@@ -79,6 +79,7 @@ def add_point_axes(figure: Figure, x: float, y: float, width: float, height: flo
     """Add invisible axes whose unit is the point, with the origin at the top left.
 
     `x` and `y` are the offset of that origin from the figure's top left corner, in points.
+    The limits are fixed, so add shapes with `add_artist`: `add_patch` would compute their extents.
     """
     w, h = figure.get_size_inches() * 72
     axes = figure.add_axes((x / w, 1 - (y + height) / h, width / w, height / h))

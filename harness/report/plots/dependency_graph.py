@@ -58,6 +58,14 @@ class BoundingBox(Struct, frozen=True):
         dy = abs(point[1] - self.y)
         return dx <= self.w / 2 + margin and dy <= self.h / 2 + margin
 
+    def count_inside(self, points: Sequence[Point]) -> int:
+        """Count the points that the box contains."""
+        left = self.x - self.w / 2
+        right = self.x + self.w / 2
+        top = self.y - self.h / 2
+        bottom = self.y + self.h / 2
+        return sum(1 for x, y in points if left <= x <= right and top <= y <= bottom)
+
     def overlap_area(self, other: BoundingBox) -> float:
         """Return the area of the intersection of two boxes."""
         dx = min(self.x + self.w / 2, other.x + other.w / 2) - max(
@@ -316,7 +324,7 @@ def _draw_node(
     """
     from matplotlib.patches import FancyBboxPatch
 
-    axes.add_patch(
+    axes.add_artist(
         FancyBboxPatch(
             (box.x - box.w / 2, box.y - box.h / 2),
             box.w,
@@ -502,7 +510,7 @@ def _draw_arrow(
     from matplotlib.path import Path
 
     visible_part = _clip_to_boxes(curve, boxes[edge.source], boxes[edge.target])
-    axes.add_patch(
+    axes.add_artist(
         FancyArrowPatch(
             path=Path(visible_part),
             arrowstyle="-|>",
@@ -541,8 +549,8 @@ def _draw_edge_label(
         x, y = center
         box = BoundingBox(x, y, width, height)
         hidden = sum(box.overlap_area(other) for other in occupied)
-        crossed = sum(box.contains(point) for other_curve in other_curves for point in other_curve)
-        covered = sum(box.contains(point) for point in curve) / len(curve)
+        crossed = sum(map(box.count_inside, other_curves))
+        covered = box.count_inside(curve) / len(curve)
         outside = max(left - (x - width / 2), 0) + max(x + width / 2 - right, 0)
         outside += max(top - 36 - (y - height / 2), 0) + max(y + height / 2 - bottom - 32, 0)
         middle_x, middle_y = curve[len(curve) // 2]

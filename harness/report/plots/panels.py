@@ -147,7 +147,7 @@ def draw_fault_strips(
     for strip in lay_out_fault_strips(rows, time_to_x, left, right, top):
         bar_top = strip.y - STRIP_BAR_HEIGHT / 2
         width = strip.right - strip.left
-        axes.add_patch(_make_rectangle(strip.left, bar_top, width, STRIP_BAR_HEIGHT, strip.color))
+        axes.add_artist(_make_rectangle(strip.left, bar_top, width, STRIP_BAR_HEIGHT, strip.color))
         axes.text(
             strip.label_x,
             strip.y,
@@ -223,7 +223,7 @@ def draw_fault_shading(
     top, bottom = y_range
     for band in merge_bands(bands):
         x0, x1 = compute_x_range(band, time_to_x, *x_range)
-        axes.add_patch(
+        axes.add_artist(
             _make_rectangle(x0, top, x1 - x0, bottom - top, get_fault_color(band.kind), alpha=0.30)
         )
     for band in exclude_epochs(bands):
