@@ -7,6 +7,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
@@ -36,6 +37,8 @@ class _ChaosSource(CaseSource[CampaignResult]):
 
     def __init__(self, names: Sequence[str], options: CampaignOptions) -> None:
         self.plans = plan_loader.load_runnable_plans(names, options.overrides)
+        if any("seed" in plan.cell_labels for plan in self.plans):
+            raise UserError("chaos chooses the seeds, so `seed` cannot be a dimension of a matrix")
         self.overrides = options.overrides
         self._first_seed = options.choose_first_seed()
         self._indices = options.executor.select_shard(count())
@@ -58,7 +61,7 @@ class _ChaosSource(CaseSource[CampaignResult]):
             for index in self._not_run
             if self.plans[index].path != plan.path or self.plans[index].cell != plan.cell
         }
-        self._matrices.add(result, plan)
+        self._matrices.add(replace(result, state_coverage=frozenset(), sections=()), plan)
         return RunAssessment(result)
 
     def list_gaps(self) -> Sequence[Gap]:

@@ -62,6 +62,8 @@ class MatrixRun(Struct, frozen=True):
         remarks |= evidence.warnings
         remarks |= {str(gap.code): str(gap) for gap in evidence.gaps}
         remarks |= {check.setting: f"disabled: {check}" for check in evidence.disabled}
+        if result.accepted_reason:
+            remarks["accepted"] = f"the failure is accepted: {result.accepted_reason}"
         return cls(
             cell=tuple(result.cell.values()),
             seed=result.seed,

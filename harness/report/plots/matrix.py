@@ -39,7 +39,7 @@ _MARKERS = ("o", "s", "^", "D", "v")
 _LINE_STYLES = ("-", "--", "-.", ":")
 _AXIS_LABELS = {
     **dict.fromkeys(PERCENTILES, "latency (ms)"),
-    MatrixFigure.THROUGHPUT: "successful operations per second",
+    MatrixFigure.THROUGHPUT: "operations per second",
     MatrixFigure.UNSERVED: "requests",
     MatrixFigure.MESSAGES: "messages sent per operation",
     MatrixFigure.BUSIEST_NODE_MESSAGES: "messages sent per operation",
@@ -114,7 +114,8 @@ class _FigurePanels:
         panel_height = 260 if row_count == 1 else 200
         if not self._positions:
             panel_height = min(70 + len(self._ticks) * (10 + 15 * len(self._series)), 1500)
-        width = max(540, 260 * row_length + 100)
+        panel_width = 260 if self._positions else 320
+        width = max(540, panel_width * row_length + 100)
         figure = _create_titled_figure(self._table, width, panel_height * row_count, notes)
 
         by_figure: dict[MatrixFigure, list[Axes]] = {}
@@ -260,10 +261,10 @@ def _find_caveat(row: MatrixRow, column: FigureColumn) -> str:
     """Return why a cell's figure must not be taken at face value, or ""."""
     if any(run.exit_code != EXIT_OK for run in row.runs):
         return _NOT_PASSED
-    if any(run.invalid_checks for run in row.runs):
-        return _ANOMALY
     unserved = column._replace(figure=MatrixFigure.UNSERVED).summarize(row.runs)
-    return _UNSERVED if unserved and unserved.high else ""
+    if unserved and unserved.high:
+        return _UNSERVED
+    return _ANOMALY if any(run.invalid_checks for run in row.runs) else ""
 
 
 def _mark_caveat(axes: Axes, x: float, y: float, caveat: str, color: str) -> None:
@@ -273,6 +274,16 @@ def _mark_caveat(axes: Axes, x: float, y: float, caveat: str, color: str) -> Non
         y = 0.96
         placement["transform"] = axes.get_xaxis_transform()
         axes.plot(x, y, marker=".", color=color, **placement)
+        axes.text(
+            x,
+            y - 0.06,
+            "no value",
+            transform=placement["transform"],
+            ha="center",
+            va="top",
+            fontsize=7,
+            color=RED,
+        )
     marker = _CAVEAT_MARKERS[caveat]
     axes.plot(
         x, y, marker=marker, markersize=11, color=RED, fillstyle="none", label=caveat, **placement

@@ -24,6 +24,7 @@ from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import RunFinished, SearchEvent, run_search
+from weaklink.harness.store.matrix_record import load_matrices
 from weaklink.harness.store.triage import load_triage
 
 pytest.importorskip("distributed", reason="pip install distributed")
@@ -270,6 +271,16 @@ def test_result_that_is_lost_with_the_last_worker_is_not_awaited_forever(
     with pytest.raises(InfrastructureError) as raised:
         list(map_on_cluster(address, user_module.handle, ["a"], 1, shorten_timeouts))
     assert raised.value.code == "dask-unavailable"
+
+
+@pytest.mark.real
+def test_matrix_has_the_cells_that_workers_ran(dask: LocalDaskCluster) -> None:
+    Path("plan.yaml").write_text("{system: toy, workload: register, time_limit: 1s}")
+    options = ["--matrix", "nodes=1,2", "--dask-scheduler", dask.address]
+    assert main(["run", "plan.yaml", *options]) == 0
+    (record,) = load_matrices(Path("results")).values()
+    assert [run.cell for run in record.runs] == [("1",), ("2",)]
+    assert all(Path("results", run.directory, "report.html").is_file() for run in record.runs)
 
 
 def test_closing_the_iterator_stops_tasks_and_cleans_up(

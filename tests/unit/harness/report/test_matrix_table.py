@@ -1,0 +1,93 @@
+"""What the table and the plot of a matrix show."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from itertools import product
+
+import pytest
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.performance import OperationFigures, PhaseFigures, RunPerformance
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.plan.matrix_options import MatrixDisplay, MatrixFigure
+from weaklink.harness.report.matrix_table import MatrixTable
+from weaklink.harness.report.plots.matrix import draw_matrix
+from weaklink.harness.store.matrix_record import MatrixRecord, MatrixRun, PlannedCell
+
+STARTED = datetime(2030, 1, 1, tzinfo=UTC)
+UNSERVED = OperationFigures(timeouts=50)
+
+
+def served(latency_ms: int) -> OperationFigures:
+    return OperationFigures(ok=50, throughput=50, request_rate=50, p50_ns=latency_ms * MS)
+
+
+def make_run(cell: str, during: OperationFigures | None, rate: float | None = 100) -> MatrixRun:
+    figures = {RunPhase.BEFORE: served(1), RunPhase.ALL: during or served(1)}
+    if during:
+        figures[RunPhase.DURING] = during
+    phases = {name: PhaseFigures(SECOND, value, {"read": value}) for name, value in figures.items()}
+    performance = RunPerformance(phases, requested_rate=rate)
+    return MatrixRun(tuple(cell.split()), 0, STARTED, "sim", EXIT_OK, performance=performance)
+
+
+def make_record(*runs: MatrixRun) -> MatrixRecord:
+    cells = tuple(dict.fromkeys(PlannedCell(run.cell, "register") for run in runs))
+    return MatrixRecord("plan", STARTED, ("a", "b", "c")[: len(runs[0].cell)], cells, runs)
+
+
+@pytest.mark.parametrize(
+    ("seeds", "text"),
+    [
+        ([served(2), served(90), served(3)], "3 ms (2-90)"),
+        ([served(2), UNSERVED, served(3)], "3 ms (2-unserved)"),
+        ([served(2), UNSERVED, UNSERVED], "unserved (2-unserved)"),
+        ([served(2), OperationFigures(ok=1)], "-"),
+    ],
+)
+def test_slow_seed_is_never_dropped(seeds: list[OperationFigures], text: str) -> None:
+    record = make_record(*(make_run("x", figures) for figures in seeds))
+    assert MatrixTable(record).format_figures()["read p50"] == [text]
+
+
+def test_defaults_follow_the_faults_the_rate_and_the_workloads() -> None:
+    record = make_record(make_run("none", None), make_run("slow", served(30)))
+    table = MatrixTable(record)
+    assert table.phase is RunPhase.DURING
+    assert table.format_figures()["read p50"] == ["1 ms", "30 ms"]
+    assert table.format_figures()["requests/s"] == ["50 of 100"] * 2
+    unlimited = make_record(make_run("x", None, rate=None))
+    assert MatrixTable(unlimited).figures[0] is MatrixFigure.THROUGHPUT
+    mixed = replace(record, cells=(*record.cells, PlannedCell(("other",), "bank")))
+    assert MatrixTable(mixed).figures[0] is MatrixFigure.VERDICT
+
+
+def test_choice_of_phase_does_not_hide_unserved_requests() -> None:
+    display = MatrixDisplay(phase=RunPhase.BEFORE)
+    record = replace(make_record(make_run("x", UNSERVED)), display=display)
+    assert MatrixTable(record).format_figures()["unserved (whole run)"] == ["50"]
+
+
+def test_cell_passes_only_if_all_its_seeds_ran_and_passed() -> None:
+    passed = make_run("x", None)
+    failed = replace(passed, exit_code=EXIT_FAILED)
+    (row,) = MatrixTable(make_record(passed, failed, passed)).rows
+    assert (row.exit_code, row.worst_run) == (EXIT_FAILED, failed)
+    partial = replace(make_record(passed), cells=(PlannedCell(("x",), "register", 2),))
+    assert MatrixTable(partial).exit_code == EXIT_UNKNOWN
+
+
+@pytest.mark.slow
+def test_plot_has_lines_only_for_a_numeric_dimension() -> None:
+    cells = product(["raft", "craq"], [20, 10], ["kill", "pause"])
+    runs = [make_run(f"{system} {ms}ms {fault}", served(ms)) for system, ms, fault in cells]
+    _, panel = draw_matrix(MatrixTable(make_record(*runs))).axes
+    assert [line.get_label() for line in panel.lines] == ["raft", "craq"]
+    assert (panel.dataLim.x0, panel.dataLim.y1) == (10 * MS, 20)
+
+    record = make_record(make_run("raft", served(2)), make_run("craq", UNSERVED))
+    (panel,) = draw_matrix(MatrixTable(record)).axes
+    assert [text.get_text().strip() for text in panel.texts] == ["2", "unserved"]
