@@ -13,6 +13,7 @@ from weaklink.harness.base.grudges import describe_grudge
 from weaklink.harness.contracts.nemesis import CLIENTS, QUORUM_SAFE, TRIGGER_NODE, resolve_count
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.injection.link_selector import LinkSelector
 from weaklink.harness.injection.triggers import ScheduleOptions, trigger_verb
 from weaklink.nemesis import clock, disk, membership, network, process, rolling_restart, target
 from weaklink.nemesis.leadership import TransferOptions
@@ -91,7 +92,7 @@ class FaultDescriber:
 
     def _describe_start(self, schedule: ScheduleOptions) -> str:
         if schedule.trigger is not UNSET:
-            return _describe_trigger(schedule)
+            return self._describe_trigger(schedule)
         if schedule.start_time is None:
             return (
                 f"Repeatedly, after a gap of {_format_range(schedule.interval or self._interval)}"
@@ -102,6 +103,35 @@ class FaultDescriber:
         if schedule.every:
             text += f" and then every {format_duration(schedule.every)}"
         return text
+
+    def _describe_trigger(self, schedule: ScheduleOptions) -> str:
+        events = " or ".join(
+            self._describe_event(text, selector)
+            for _, text, selector in schedule.written_triggers()
+        )
+        text = f"Whenever {events}"
+        if schedule.not_before is not UNSET:
+            text = f"The first time from {format_duration(schedule.not_before)} that {events}"
+        if schedule.interval:
+            text += f" (ignoring {_format_range(schedule.interval)} before each injection)"
+        if schedule.trigger_delay:
+            text += f", {format_duration(schedule.trigger_delay)} later"
+        return text
+
+    def _describe_event(self, text: str, selector: LinkSelector) -> str:
+        event = text if trigger_verb(text) else f"reports `{text}`"
+        if selector.groups or selector.links:
+            return f"a node {event} {self._describe_links(LinkResolver(selector), None)}"
+        if selector.clients is False:
+            event += " (except to or from a client)"
+        subjects = []
+        for _, name in target.names_with_paths(selector.targets):
+            service, keyword = target.split_service(name)
+            if keyword == "all":
+                subjects.append(f"a node of {service}" if service else "a replica")
+            else:
+                subjects.append(self._describe_nodes(name))
+        return f"{' or '.join(subjects) or 'a node'} {event}"
 
     def _describe_end(self, options: FaultOptions, default_duration: Nanos | None) -> str:
         """Return a sentence that says how long each injection of a fault lasts."""
@@ -261,21 +291,6 @@ def _describe_clients(options: network.LinkFaultOptions) -> list[str]:
     if options.groups:
         return ["The traffic of clients is not affected, unless you add `clients` to a group."]
     return ["The traffic of clients is not affected."]
-
-
-def _describe_trigger(schedule: ScheduleOptions) -> str:
-    events = " or ".join(
-        name if trigger_verb(name) else f"reports `{name}`"
-        for _, name in schedule.written_triggers()
-    )
-    text = f"Whenever a node {events}"
-    if schedule.not_before is not UNSET:
-        text = f"The first time from {format_duration(schedule.not_before)} that a node {events}"
-    if schedule.interval:
-        text += f" (ignoring {_format_range(schedule.interval)} before each injection)"
-    if schedule.trigger_delay:
-        text += f", {format_duration(schedule.trigger_delay)} later"
-    return text
 
 
 def _format_range(mean: Nanos) -> str:

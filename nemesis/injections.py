@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from random import Random
 from typing import Any
@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.history.op import INFO, NEMESIS, Op
-from weaklink.harness.injection.triggers import ScheduleOptions
+from weaklink.harness.injection.triggers import ScheduleOptions, describe_event, get_trigger_name
 from weaklink.nemesis import target
 from weaklink.nemesis.options import FaultDefinition
 
@@ -65,19 +65,20 @@ class FaultInjections:
             yield gen.sleep(gap)
             yield from self._inject(start_op, duration)
 
-    def on_trigger(self, schedule: ScheduleOptions, duration: Nanos) -> Iterator[Any]:
-        """Inject the fault after each event that `schedule` names, or once with `not_before`.
+    def on_trigger(
+        self, triggers: Sequence[str], schedule: ScheduleOptions, duration: Nanos
+    ) -> Iterator[Any]:
+        """Inject the fault after each event in `triggers`, or once with `not_before`.
 
         Events that occur while the fault is active are ignored.
         """
-        triggers = schedule.trigger_names()
         not_before = schedule.not_before or 0
 
         def is_trigger(event: Op) -> bool:
-            return _get_trigger_name(event) in triggers and event.time >= not_before
+            return get_trigger_name(event) in triggers and event.time >= not_before
 
         def inject_after(start_op: Op, event: Op) -> Iterable[Any]:
-            trigger = _get_trigger_name(event)
+            trigger = get_trigger_name(event)
             delay = schedule.trigger_delay or self._fault.get_minimum_delay(trigger)
             return gen.sleep(delay), *self._inject(_bind_trigger(start_op, event), duration)
 
@@ -117,18 +118,12 @@ def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
     return Op(-1, -1, NEMESIS, INFO, f, value)
 
 
-def _get_trigger_name(event: Op) -> str:
-    return str(event.value[0] if event.f == "role" else event.value)
-
-
 def _bind_trigger(start_op: Op, event: Op) -> Op:
     """Record the triggering event in `start_op`, and replace `trigger-node` with its node."""
     node = str(event.node)
-    verb = "becomes" if event.f == "role" else "says"
-    description = event.observed or f"{verb} {_get_trigger_name(event)}"
     fields = {
         "targets": target.bind_trigger_node(start_op.value["targets"], node),
-        "trigger": f"{node} {description}",
+        "trigger": f"{node} {describe_event(event)}",
         "trigger_time": event.time,
     }
     return replace(start_op, value=start_op.value | fields)

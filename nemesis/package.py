@@ -16,7 +16,13 @@ from msgspec import UNSET, Struct
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, convert_options, options_type
-from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis, RunAdminOp, StartNode
+from weaklink.harness.contracts.nemesis import (
+    TRIGGER_NODE,
+    Nemesis,
+    RunAdminOp,
+    StartNode,
+    TriggerFilter,
+)
 from weaklink.harness.generator.threads import PackageThread
 from weaklink.harness.generator.timing import TimeLimit
 from weaklink.harness.injection.triggers import ScheduleOptions
@@ -25,6 +31,7 @@ from weaklink.nemesis.composite import CompositeNemesis
 from weaklink.nemesis.final_heals import FinalHeals
 from weaklink.nemesis.injections import FaultInjections
 from weaklink.nemesis.options import FaultConflicts, FaultDefinition, FaultNeeds, FaultOptions
+from weaklink.nemesis.trigger_selection import build_triggers
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -37,6 +44,7 @@ class NemesisPackage(Struct, frozen=True):
         final_generator: Heals the fault at the end of the run.
         conflicts: Which of those operations must not overlap with those of other faults.
         needs: What the fault requires of the driver and the checkers.
+        trigger_filters: The filters that the driver must apply to the events of its triggers.
     """
 
     name: str
@@ -45,6 +53,7 @@ class NemesisPackage(Struct, frozen=True):
     final_generator: Any
     conflicts: FaultConflicts = FaultConflicts()
     needs: FaultNeeds = FaultNeeds()
+    trigger_filters: Sequence[TriggerFilter] = ()
 
 
 def build_package(
@@ -94,7 +103,7 @@ def schedule_fault(
         name: The name of this fault in the history.
 
     Raises:
-        OptionError: If the schedule lacks an option that this fault needs.
+        OptionErrors: If the schedule lacks an option for this fault, or a trigger is invalid.
     """
     if schedule.trigger is UNSET and target.has_trigger_node(targets):
         raise OptionError(
@@ -102,10 +111,11 @@ def schedule_fault(
         )
 
     # A fault starts after an event, at fixed times, or at random times.
+    triggers, trigger_filters = build_triggers(schedule, name)
     injections = FaultInjections(fault, name, targets, rng)
     if schedule.trigger is not UNSET:
         duration = _require_duration(fault, schedule, "trigger")
-        steps = injections.on_trigger(schedule, duration)
+        steps = injections.on_trigger(triggers, schedule, duration)
     elif schedule.start_time is not None:
         if schedule.every and schedule.every <= _require_duration(fault, schedule, "every"):
             raise OptionError(("every",), "must be longer than `duration`", OptionCode.OUT_OF_RANGE)
@@ -128,6 +138,7 @@ def schedule_fault(
         final_generator=injections.stop_op,
         conflicts=fault.conflicts,
         needs=fault.needs,
+        trigger_filters=trigger_filters,
     )
 
 

@@ -249,7 +249,15 @@ def expand_services(
     links = options.get("links")
     if isinstance(links, list):
         expanded["links"] = [link for pair in links for link in _expand_link(pair, services)]
+    if "trigger" in options:
+        expanded["trigger"] = _expand_trigger(options["trigger"], services)
     return expanded
+
+
+def _expand_trigger(trigger: Any, services: Mapping[str, Sequence[NodeId]]) -> Any:
+    if isinstance(trigger, list):
+        return [_expand_trigger(entry, services) for entry in trigger]
+    return expand_services(trigger, services) if isinstance(trigger, dict) else trigger
 
 
 def _expand_target(target: Any, services: Mapping[str, Sequence[NodeId]]) -> Any:
@@ -421,8 +429,7 @@ def resolve_nodes(
     if is_node_name(target):
         return (target,)
     if target == "primaries":
-        leaders = {node for node, role in view.roles.items() if role.name in ("leader", "head")}
-        return tuple(node for node in view.nodes if node in leaders & view.up)
+        return _find_primaries(view)
     if target in ROLE_TARGETS:
         holders = _find_role_holders(target, view)
         return (rng.choice(holders),) if holders else ()
@@ -499,6 +506,23 @@ def _resolve_entry(
         return [rng.choice(holders)] if holders else []
     candidates = view.nodes if eligible is None else eligible
     return resolve_nodes(keyword, view, rng, [node for node in candidates if node not in taken])
+
+
+def list_candidates(name: str, view: ClusterView) -> Sequence[NodeId]:
+    """Return all nodes from which a single target, such as `follower`, may currently choose."""
+    service, keyword = split_service(name)
+    if service:
+        view = view.for_service(service)
+    if keyword in ROLE_TARGETS:
+        return _find_role_holders(keyword, view)
+    if keyword == "primaries":
+        return _find_primaries(view)
+    return view.nodes if keyword in COUNT_TARGETS else (keyword,)
+
+
+def _find_primaries(view: ClusterView) -> tuple[NodeId, ...]:
+    leaders = {node for node, role in view.roles.items() if role.name in ("leader", "head")}
+    return tuple(node for node in view.nodes if node in leaders & view.up)
 
 
 def explain_no_match(target: Any) -> str:

@@ -18,7 +18,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
+from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, TriggerFilter
 from weaklink.harness.contracts.performance import MessageCounters
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
@@ -164,6 +164,7 @@ class DriverConfig(Struct, frozen=True):
         upgrades: For each upgrade fault, one of its target nodes and the options that it changes.
         fault_programs: The programs that faults run on the controller's machine.
         triggers: The triggers that faults wait for; see harness/injection/triggers.py.
+        trigger_filters: The filters of those triggers that select nodes or links.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
         traces_requests: Whether the history shows the clients' requests, as in a smoke run.
@@ -191,6 +192,7 @@ class DriverConfig(Struct, frozen=True):
     upgrades: Sequence[tuple[NodeId, Mapping[str, Any]]] = ()
     fault_programs: Sequence[str] = ()
     triggers: Sequence[str] = ()
+    trigger_filters: Sequence[TriggerFilter] = ()
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None
     traces_requests: bool = False

@@ -518,6 +518,21 @@ class ClusterView(Struct, frozen=True):
         )
 
 
+class TriggerFilter(Protocol):
+    """Decides which occurrences of an event start a fault."""
+
+    @property
+    def event(self) -> str:
+        """The event that nodes report, such as "sends ack"."""
+
+    @property
+    def name(self) -> str:
+        """The trigger under which the driver reports a selected occurrence."""
+
+    def matches(self, node: NodeId, peer: NodeId, view: ClusterView) -> bool:
+        """Return whether the event is selected. `peer` is the other end of its message, or ""."""
+
+
 ActionPlan = Sequence[Action] | Generator[Action, ActionResult, None]
 
 

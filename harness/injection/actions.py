@@ -7,7 +7,7 @@ action is dispatched (`apply_action`), and which node has which role. It perform
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from string import digits
 from typing import Any, Protocol, TypeVar
 
@@ -53,11 +53,20 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     StrobeClock,
     TerminateNode,
+    TriggerFilter,
     WipeNode,
 )
 from weaklink.harness.history.node_state import MembershipChange, NodeId
 from weaklink.harness.history.op import MEMBERS_F, NO_TERM, OK, Op, observation
-from weaklink.harness.injection.triggers import MEMBER_ADDED, MEMBER_REMOVED, TriggerSet
+from weaklink.harness.injection.triggers import (
+    MEMBER_ADDED,
+    MEMBER_REMOVED,
+    SENDS,
+    TriggerSet,
+    describe_event,
+    get_trigger_name,
+    trigger_verb,
+)
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -81,12 +90,22 @@ class RoleTracker:
 
     For each node, the report with the highest epoch wins. Killing a node clears its role.
 
+    Args:
+        trigger_filters: Each adds an observation with its own name for the events that it selects.
+        get_view: Returns the state of the cluster. Required if there are filters.
+
     Attributes:
         on_observation: Called with an op for the history when a node reports a new role, epoch or
             membership.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self,
+        trigger_filters: Sequence[TriggerFilter] = (),
+        get_view: Callable[[], ClusterView] | None = None,
+    ) -> None:
+        self._trigger_filters = trigger_filters
+        self._get_view = get_view
         self._roles: dict[NodeId, Role] = {}
         self._reported: dict[NodeId, Op] = {}
         # The latest epoch and its groups of members, by the prefix of the reporting nodes' names.
@@ -142,14 +161,42 @@ class RoleTracker:
             self._roles[node] = role
         if is_confirmed and (op := _make_role_op(node, role, is_term)) != self._reported.get(node):
             self._reported[node] = op
-            self.on_observation(replace(op, observed=reason) if reason else op)
+            self._publish(replace(op, observed=reason) if reason else op)
 
-    def report_trigger(self, node: NodeId, trigger: str, description: str = "") -> None:
+    def report_trigger(
+        self, node: NodeId, trigger: str, description: str = "", peer: NodeId = ""
+    ) -> None:
         """Tell the generator that `node` did something that a fault may be waiting for.
 
         `trigger` names the event, such as "sends installsnapshot". `description` adds details.
+        `peer` is the node or client at the other end of a message.
         """
-        self.on_observation(observation("state", trigger, node=node, observed=description or UNSET))
+        self._publish(observation("state", trigger, node=node, observed=description or UNSET), peer)
+
+    def _publish(self, event: Op, peer: NodeId = "") -> None:
+        # Filter first, because an observation may start a fault that changes the roles.
+        for op in (event, *self._apply_filters(event, peer)):
+            self.on_observation(op)
+
+    def _apply_filters(self, event: Op, peer: NodeId) -> list[Op]:
+        """Return an observation for each trigger filter that selects `event`."""
+        name = get_trigger_name(event)
+        filters = [trigger for trigger in self._trigger_filters if trigger.event == name]
+        if not filters:
+            return []
+        assert self._get_view is not None
+        view = self._get_view()
+        description = describe_event(event)
+        if peer:
+            if peer not in (*view.nodes, *view.managers):
+                peer = CLIENTS
+            description += f" to {peer}" if trigger_verb(name) == SENDS else f" from {peer}"
+        node = str(event.node)
+        return [
+            observation("state", trigger.name, node=node, observed=description)
+            for trigger in filters
+            if trigger.matches(node, peer, view)
+        ]
 
     def start_reporting(self, on_observation: Callable[[Op], object]) -> None:
         """Start reporting the nodes' roles, such as leader, to a callback.
@@ -159,7 +206,7 @@ class RoleTracker:
         """
         self.on_observation = on_observation
         for op in self._reported.values():
-            on_observation(op)
+            self._publish(op)
 
     def clear(self, node: NodeId) -> None:
         """Forget the role of a node that was killed."""

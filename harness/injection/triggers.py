@@ -4,6 +4,9 @@ A trigger is a string. It names a role ("leader"), a state that a node enters ("
 membership change ("member-added"), or a verb and its subject ("sends installsnapshot", "creates
 *.snap"). Drivers watch only for the triggers that the plan names, and report them to the generator
 as observations with f "state".
+
+A trigger may also select nodes or links. Nodes still report all its events, and the `RoleTracker`,
+which knows the roles, applies its `TriggerFilter`.
 """
 
 from __future__ import annotations
@@ -38,6 +41,8 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import StateMachineSystem, System, union_members
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.harness.injection.link_selector import LinkSelector, extract_selector
 
 # The subject is a message or record type.
 SENDS = "sends"
@@ -49,6 +54,7 @@ CREATES = "creates"
 WRITES = "writes"
 STATE_MACHINE_VERBS = (SENDS, RECEIVES, PERSISTS)
 PROGRAM_VERBS = (LOGS, CREATES, WRITES)
+REPORTS = "reports"  # The subject is a role, a state or a membership change.
 MEMBER_ADDED = "member-added"
 MEMBER_REMOVED = "member-removed"
 SNAPSHOT = "Snapshot"  # Matches every PersistSnapshot and CompactWal, whatever its record type.
@@ -69,8 +75,8 @@ MAX_LINE_BYTES = 1 << 16  # Bounds the buffer for an unterminated line, such as 
 EventPattern = Annotated[str, Meta(min_length=1)]
 
 
-class TriggerEvent(Options):
-    """An event at a node that triggers a fault. Exactly one key is required.
+class TriggerEvent(LinkSelector):
+    """An event at a node that triggers a fault. Exactly one event is required.
 
     Attributes:
         sends: The type of a message that the node sends, or `rare`.
@@ -79,6 +85,7 @@ class TriggerEvent(Options):
         logs: A regular expression that matches a line of the node's log.
         creates: A glob that matches a new file, relative to the node's data directory.
         writes: A glob that matches a modified file, relative to the node's data directory.
+        reports: A role, a state or a membership change, such as `leader`.
     """
 
     sends: EventPattern | UnsetType = UNSET
@@ -87,6 +94,7 @@ class TriggerEvent(Options):
     logs: EventPattern | UnsetType = UNSET
     creates: EventPattern | UnsetType = UNSET
     writes: EventPattern | UnsetType = UNSET
+    reports: EventPattern | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error unless exactly one event is given, and for each invalid pattern."""
@@ -101,9 +109,8 @@ class TriggerEvent(Options):
 
     def specified_events(self) -> list[tuple[str, str]]:
         """Return `(verb, pattern)` for each event that is set, such as `("logs", "elected")`."""
-        return [
-            (verb, pattern) for verb in self.__struct_fields__ if (pattern := getattr(self, verb))
-        ]
+        verbs = (*STATE_MACHINE_VERBS, *PROGRAM_VERBS, REPORTS)
+        return [(verb, pattern) for verb in verbs if (pattern := getattr(self, verb))]
 
 
 def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[OptionError]:
@@ -137,8 +144,8 @@ class ScheduleOptions(Options):
             With only `at`, a fault lasts to its `until`, or to the end of the run.
         every: The time between the starts of two injections, and by default until the first.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
-            (`joining`) or does something (`{sends: InstallSnapshot}`). A list means any of its
-            entries.
+            (`joining`) or does something (`{sends: InstallSnapshot}`). `{sends: Ack, targets:
+            tail}` selects the node. A list means any of its entries.
         trigger_delay: The time between the trigger and the injection.
         not_before: Inject only once, on the first trigger at or after this time.
         until: The time at which the fault is healed, and after which it is not injected again.
@@ -173,7 +180,7 @@ class ScheduleOptions(Options):
         if self.until and self.until <= (self.start_time or self.not_before or 0):
             message = "must be later than the first injection"
             yield OptionError(("until",), message, OptionCode.OUT_OF_RANGE)
-        for path, name in self.written_triggers():
+        for path, name, _ in self.written_triggers():
             verb = trigger_verb(name)  # An event may also be written as text: "logs elected".
             yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)
 
@@ -184,23 +191,17 @@ class ScheduleOptions(Options):
             return self.at
         return self.every or None
 
-    def trigger_names(self) -> list[str]:
-        """Return the events that start this fault, as normalized strings like "sends vote"."""
-        names = [name for _, name in self.written_triggers()]
-        return [
-            name.lower() if trigger_verb(name) in STATE_MACHINE_VERBS else name for name in names
-        ]
-
-    def written_triggers(self) -> Iterator[tuple[OptionPath, str]]:
-        """Yield each trigger's location in the options, and its text as the user spelled it."""
+    def written_triggers(self) -> Iterator[tuple[OptionPath, str, LinkSelector]]:
+        """Yield each trigger's location, its event as the user spelled it, and its selection."""
         triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
         for index, trigger in enumerate(triggers):
             path: OptionPath = ("trigger", index) if triggers is self.trigger else ("trigger",)
             if isinstance(trigger, str):
-                yield path, trigger
+                yield path, trigger, LinkSelector()
             elif trigger:
                 for verb, subject in trigger.specified_events():
-                    yield (*path, verb), f"{verb} {subject}"
+                    text = subject if verb == REPORTS else f"{verb} {subject}"
+                    yield (*path, verb), text, extract_selector(trigger)
 
 
 SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)
@@ -226,7 +227,25 @@ def parse_triggers(options: Mapping[str, Any]) -> list[str]:
     """
     if "trigger" not in options:
         return []
-    return convert_options(ScheduleOptions, {"trigger": options["trigger"]}).trigger_names()
+    schedule = convert_options(ScheduleOptions, {"trigger": options["trigger"]})
+    return [normalize_trigger(text) for _, text, _ in schedule.written_triggers()]
+
+
+def normalize_trigger(text: str) -> str:
+    """Return the name under which drivers report an event, such as "sends vote"."""
+    return text.lower() if trigger_verb(text) in STATE_MACHINE_VERBS else text
+
+
+def get_trigger_name(event: Op) -> str:
+    """Return the trigger that a "role" or "state" observation fires."""
+    return str(event.value[0] if event.f == "role" else event.value)
+
+
+def describe_event(event: Op) -> str:
+    """Say what the node of a "role" or "state" observation did, such as "becomes leader"."""
+    if event.f == "role":
+        return f"becomes {get_trigger_name(event)}"
+    return str(event.observed or f"says {get_trigger_name(event)}")
 
 
 def trigger_verb(trigger: str) -> str:
@@ -242,7 +261,7 @@ def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[Optio
     """Yield an error for each trigger in a fault's valid options that cannot occur in `system`."""
     if "trigger" in options:
         schedule = convert_options(ScheduleOptions, {"trigger": options["trigger"]})
-        for path, name in schedule.written_triggers():
+        for path, name, _ in schedule.written_triggers():
             if reason := impossible_trigger_reason(name, system):
                 yield OptionError(path, reason, OptionCode.UNSUPPORTED)
 
@@ -355,12 +374,10 @@ class TriggerSet:
     """Matches events at nodes against the triggers that a run's faults wait for.
 
     On each match, `on_trigger` is called with the node, the trigger, and a description of the
-    event, such as "creates 7.snap".
+    event, such as "creates 7.snap". For a message or a record, a fourth argument is the peer.
     """
 
-    def __init__(
-        self, triggers: Iterable[str], on_trigger: Callable[[NodeId, str, str], object]
-    ) -> None:
+    def __init__(self, triggers: Iterable[str], on_trigger: Callable[..., object]) -> None:
         self._triggers = dict.fromkeys(triggers)
         self._on_trigger = on_trigger
         # The number of events of each type. Only counted for `rare` triggers.
@@ -382,11 +399,11 @@ class TriggerSet:
         if change in self._triggers:
             self._on_trigger(node, change, f"is {change.removeprefix('member-')} as a member")
 
-    def on_typed_event(self, node: NodeId, verb: str, type_name: str) -> None:
+    def on_typed_event(self, node: NodeId, verb: str, type_name: str, peer: NodeId = "") -> None:
         """Fire the fault triggers that match a node's message or disk write.
 
         `verb` is "sends", "receives" or "persists". `type_name` is the class name of the message or
-        of the persisted record.
+        of the persisted record. `peer` is the node or client at the other end of a message.
 
         A `rare` trigger fires on a few early occurrences of each type. Persisted records are
         counted separately for each type of message that the node last received. A snapshot from
@@ -397,7 +414,7 @@ class TriggerSet:
 
         trigger = f"{verb} {type_name.lower()}"
         if trigger in self._triggers:
-            self._on_trigger(node, trigger, f"{verb} {type_name}")
+            self._on_trigger(node, trigger, f"{verb} {type_name}", peer)
 
         rare = f"{verb} {RARE}"
         if rare in self._triggers:
@@ -405,7 +422,7 @@ class TriggerSet:
             key = (trigger, cause)
             self._occurrences[key] += 1
             if self._occurrences[key] in RARE_OCCURRENCES:
-                self._on_trigger(node, rare, f"{verb} {type_name}")
+                self._on_trigger(node, rare, f"{verb} {type_name}", peer)
 
     def on_effect(self, node: NodeId, effect: Effect) -> None:
         """Fire the fault triggers that match an action of a node's state machine.
@@ -414,7 +431,7 @@ class TriggerSet:
         can fire `persists` triggers.
         """
         if isinstance(effect, Send):
-            self.on_typed_event(node, SENDS, type(effect.message).__name__)
+            self.on_typed_event(node, SENDS, type(effect.message).__name__, effect.to)
         elif isinstance(effect, Persist | PersistSnapshot | CompactWal):
             self.on_typed_event(node, PERSISTS, type(effect.record).__name__)
             if not isinstance(effect, Persist):

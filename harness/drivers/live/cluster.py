@@ -86,7 +86,7 @@ class LiveCluster(ABC):
         self._rng = random_stream(config.seed, "crash")
         self.origin: Nanos = 0
         self.stalled_time: Nanos = 0
-        self.roles = RoleTracker()
+        self.roles = RoleTracker(config.trigger_filters, self.view)
         self.node_faults = NodeFaults()
         self.triggers = TriggerSet(config.triggers, self.roles.report_trigger)
         self.members = MembershipTracker(config.system.nodes, self.triggers)

@@ -106,6 +106,7 @@ class TriggerReport(Struct, frozen=True, tag=True):
 
     state: str
     description: str = ""
+    peer: NodeId = ""  # The other end of a message.
 
 
 class MembershipReport(Struct, frozen=True, tag=True):

@@ -170,7 +170,9 @@ class NodeRuntime:
         """Deliver a message to the node's state machine, and execute the resulting effects."""
         if self._state_machine is not None and self._clock.origin:
             if self._triggers:
-                self._triggers.on_typed_event(self._node_id, RECEIVES, type(message).__name__)
+                self._triggers.on_typed_event(
+                    self._node_id, RECEIVES, type(message).__name__, source
+                )
             now = self._clock.now()
             step = self._capture.append(RECEIVE, sent, self._node_id, source, now, message)
             self._apply_effects(self._state_machine.receive(source, message, now), step)

@@ -202,7 +202,7 @@ class StateMachineCluster(LiveCluster):
         if isinstance(message, control_channel.RoleReport):
             self.roles.on_role_report(member.name, asdict(message))
         elif isinstance(message, control_channel.TriggerReport):
-            self.roles.report_trigger(member.name, message.state, message.description)
+            self.roles.report_trigger(member.name, message.state, message.description, message.peer)
         elif isinstance(message, control_channel.MembershipReport):
             self.roles.record_membership(member.name, asdict(message))
             self.members.on_membership_report(asdict(message))

@@ -151,7 +151,7 @@ class StdioCluster(LiveCluster):
         If the node is down, the client receives an error response. `line` is the encoded message,
         and `body` is its parsed body.
         """
-        if self._deliver_to_node(node, body, line):
+        if self._deliver_to_node(CLIENTS, node, body, line):
             return True
         response = {"type": "error", "code": NODE_DOWN_CODE, "text": f"{node} is down"}
         response["in_reply_to"] = body["msg_id"]
@@ -159,14 +159,19 @@ class StdioCluster(LiveCluster):
         return False
 
     def _deliver_to_node(
-        self, node: NodeId, body: MessageBody, line: bytes, *, immediate: bool = False
+        self, source: NodeId, node: NodeId, body: MessageBody, line: bytes
     ) -> bool:
         """Write a message to a node's stdin, and return whether the node was up."""
         if self._nodes[node].process is None:
             return False
-        self._launcher.stdin[node].write_or_queue(line, immediate=immediate)
-        self.triggers.on_typed_event(node, RECEIVES, str(body.get("type")))
+        self._launcher.stdin[node].write_or_queue(line, immediate=source in self._services)
+        self._notify_triggers(node, RECEIVES, body, source)
         return True
+
+    def _notify_triggers(self, node: NodeId, verb: str, body: MessageBody, peer: NodeId) -> None:
+        if peer in self._services:  # A built-in service is neither a node nor a client.
+            peer = ""
+        self.triggers.on_typed_event(node, verb, str(body.get("type")), peer)
 
     def _on_stdout_line(self, member: ClusterMember, line: bytes) -> None:
         """Parse a line from a node's stdout as a message, and send it to its destination.
@@ -179,7 +184,7 @@ class StdioCluster(LiveCluster):
             self._report_protocol_error(member, line, str(error))
             return
         if message.dest != HARNESS_CLIENT_ID:
-            self.triggers.on_typed_event(member.name, SENDS, str(message.body.get("type")))
+            self._notify_triggers(member.name, SENDS, message.body, message.dest)
             if not self._route_message(member.name, message, line):
                 self._report_protocol_error(member, line, f"there is no node {message.dest!r}")
         else:
@@ -193,10 +198,7 @@ class StdioCluster(LiveCluster):
         """
         target = message.dest
         if target in self._nodes:
-            is_service_reply = source in self._services
-            deliver = partial(
-                self._deliver_to_node, target, message.body, line, immediate=is_service_reply
-            )
+            deliver = partial(self._deliver_to_node, source, target, message.body, line)
             in_flight = InFlightMessage(source, line, deliver)
             self._memory_fabric.transmit((source, target), self._sample_latency(), in_flight)
         elif target in self._services:

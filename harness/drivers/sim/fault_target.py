@@ -54,7 +54,7 @@ class SimCluster:
         self._streams = streams
         self._journal = journal
         self._crash_rng = streams.create("crash")
-        self.roles = RoleTracker()
+        self.roles = RoleTracker(config.trigger_filters, self.view)
         self.node_faults = NodeFaults()
         triggers = TriggerSet(config.triggers, self.roles.report_trigger)
         self.members = MembershipTracker(config.system.nodes, triggers)

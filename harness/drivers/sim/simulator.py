@@ -186,7 +186,7 @@ class StateMachineSimulator:
         now = self.now
         self.trace.append(now << 16 | link.trace_id)
         if self.triggers and target.is_node:
-            self.triggers.on_typed_event(target.name, RECEIVES, type(message).__name__)
+            self.triggers.on_typed_event(target.name, RECEIVES, type(message).__name__, link.source)
         clock = target.clock
         effects = machine.receive(link.source, message, now if clock is None else clock.read(now))
         if effects or self.round_trip:  # `round_trip` rejects a return value of None.
@@ -276,7 +276,7 @@ class StateMachineSimulator:
         now = self.now
         self.trace.append(now << 16 | node.index)
         if self.triggers:
-            self.triggers.on_typed_event(node.name, RECEIVES, type(message).__name__)
+            self.triggers.on_typed_event(node.name, RECEIVES, type(message).__name__, source)
         clock = node.clock
         effects = node.state_machine.receive(
             source, message, now if clock is None else clock.read(now)

@@ -65,6 +65,9 @@ class RunAssembler:
             triggers=[
                 trigger for entry in plan.nemesis for trigger in parse_triggers(entry.options)
             ],
+            trigger_filters=[
+                trigger for fault in built.faults for trigger in fault.trigger_filters
+            ],
             wrap_client=built.workload.for_system(system.supports).wrap_client,
             recovery_time=plan.final_read_delay,
             may_destroy_data=built.may_destroy_data,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
@@ -240,10 +241,22 @@ def check_fault_nodes(
     """Yield an error for each node that a fault names, but that does not exist."""
     from weaklink.nemesis.target import is_node_name, names_with_paths
 
-    for option in ("targets", "groups", "links"):
-        for name_path, name in names_with_paths(fault.options.get(option), (*path, option)):
-            if is_node_name(name):
-                yield from check_node(name_path, name, all_node_ids(system))
+    for selector_path, options in [(path, fault.options), *_list_trigger_events(path, fault)]:
+        for key in ("targets", "groups", "links"):
+            for name_path, name in names_with_paths(options.get(key), (*selector_path, key)):
+                if is_node_name(name):
+                    yield from check_node(name_path, name, all_node_ids(system))
+
+
+def _list_trigger_events(
+    path: OptionPath, fault: ComponentSpec
+) -> list[tuple[OptionPath, Mapping[str, Any]]]:
+    """Return the path and the keys of each of a fault's triggers that is written as a mapping."""
+    trigger = fault.options.get("trigger")
+    entries: list[tuple[OptionPath, Any]] = [((*path, "trigger"), trigger)]
+    if isinstance(trigger, list):
+        entries = [((*path, "trigger", index), entry) for index, entry in enumerate(trigger)]
+    return [(entry_path, entry) for entry_path, entry in entries if isinstance(entry, dict)]
 
 
 def check_fault(
@@ -291,7 +304,9 @@ def check_fault(
 
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
-    target_errors = list(_check_targets(path, fault, nemesis, system))
+    for event_path, event in _list_trigger_events(path, fault):
+        yield from _check_targets(event_path, event, None, system)
+    target_errors = list(_check_targets(path, fault.options, nemesis, system))
     yield from target_errors
     if not (target_errors or missing):
         yield from _check_majority_survives(path, fault, system)
@@ -329,22 +344,26 @@ def _check_majority_survives(
 
 
 def _check_targets(
-    path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
+    path: OptionPath, options: Mapping[str, Any], nemesis: Nemesis | None, system: System
 ) -> Iterator[OptionError]:
-    """Yield an error for each fault target with an unknown role or service, or too many nodes."""
+    """Yield an error for each target with an unknown role or service, or too many nodes.
+
+    `options` are those of the fault that `nemesis` injects, or with None, those of a trigger.
+    """
     from weaklink.nemesis import target
     from weaklink.nemesis.network import LinkNemesis
 
     all_nodes = all_node_ids(system)
     services = system.services
-    for end_path, end in target.names_with_paths(fault.options.get("links"), (*path, "links")):
+    needs_backup = nemesis is not None and Backup in nemesis.required_actions
+    for end_path, end in target.names_with_paths(options.get("links"), (*path, "links")):
         if end in ROLE_TARGETS and end not in system.roles:
             yield _make_role_error(end_path, repr(system.name), end, system.roles)
 
-    option = target.GROUPS if target.GROUPS in fault.options else "targets"
+    option = target.GROUPS if target.GROUPS in options else "targets"
     target_path = (*path, option)
-    named_paths = list(target.names_with_paths(fault.options.get(option), target_path))
-    alternatives = target.list_alternatives(target.get_targets(fault.options))
+    named_paths = list(target.names_with_paths(options.get(option), target_path))
+    alternatives = target.list_alternatives(target.get_targets(options))
     groups = list(filter(target.is_symbolic_group, alternatives))
     if option == target.GROUPS:  # As within one group, each entry selects different nodes.
         groups = [[name for _, name in named_paths]]
@@ -368,7 +387,7 @@ def _check_targets(
         nodes = services[service] if service else system.nodes
         name = repr(service or system.name)
         owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
-        if owner and Backup in nemesis.required_actions and not owner.implements(SupportsBackup):
+        if owner and needs_backup and not owner.implements(SupportsBackup):
             problem = f"{name} does not support backups"
             message = f"{problem}: for a program, set `backup` and `restore`"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
