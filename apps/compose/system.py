@@ -230,6 +230,11 @@ class ComposeSystem(ServiceGroup, SupportsContainers, SupportsDriverCheck):
             if kind == "packet" and fault.options.get("duplicate"):
                 message = "the packets of containers cannot be duplicated"
                 yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
+        if plan.driver_options.get("network_backend") == "proxy":
+            message = "containers would bypass the proxies: omit this option"
+            yield OptionError(
+                ("driver_options", "network_backend"), message, OptionCode.UNSUPPORTED
+            )
         if plan.driver.deterministic:
             message = (
                 "containers cannot be simulated: use `driver: live`, or write a plan for the "

@@ -91,7 +91,11 @@ async def select_fabric(
     Raises:
         InfrastructureError: If the hosts cannot inject the link faults that the plan needs.
     """
-    needs_relays = hosts.kind == "local" or has_connection_faults(config.nemesis)
+    needs_relays = (
+        hosts.kind == "local"
+        or options.network_backend == NetworkBackend.PROXY
+        or has_connection_faults(config.nemesis)
+    )
     if needs_relays and _can_relay(config.system, options):
         return _create_relay_fabric(config, hosts)
     return await select_link_fabric(config, hosts, options, secret, failed, NftablesFabric)
@@ -157,6 +161,7 @@ async def select_link_fabric(
                 f"hosts: {hosts.kind}: cannot inject network faults: {reason}",
                 code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
             )
+    assert not is_external, "only state machines connect through proxies"
     return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed)
 
 

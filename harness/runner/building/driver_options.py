@@ -91,8 +91,12 @@ def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionEr
         return
     for provider in providers:
         yield from provider.check_options(plan, system)
+    has_remote_programs = isinstance(system, ExternalSystem) and not isinstance(plan.hosts, str)
     if live.network_backend is NetworkBackend.PROXY and not system.capabilities.supports_relays:
         message = f"{system.name!r} cannot use proxies: use `nft`, or omit this option"
+        yield _unsupported_option_error("network_backend", message)
+    elif live.network_backend is NetworkBackend.PROXY and has_remote_programs:
+        message = "the relays for programs work only on this machine: omit this option"
         yield _unsupported_option_error("network_backend", message)
     shares_address = plan.hosts == "local" and not isinstance(system, ExternalSystem)
     if live.network_backend is NetworkBackend.NFT and shares_address:

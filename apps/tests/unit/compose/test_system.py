@@ -16,7 +16,9 @@ from weaklink.apps.checkpoints.store import CheckpointError
 from weaklink.apps.compose.container_spec import ContainerAddress, StartCondition
 from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
 from weaklink.apps.compose.system import ComposeSystem
+from weaklink.harness.base.errors import PlanError
 from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.runner.building.build import load_built_plan
 
 FILE = Path("compose.yaml")
 SHOP = {
@@ -62,6 +64,18 @@ def get_variables(system: ComposeSystem, node: str) -> dict[str, str]:
 )
 def test_invalid_option_is_reported(options: dict[str, Any], path: str, code: str) -> None:
     assert option_errors(build, SHOP, **options) == [(path, code)]
+
+
+def test_proxy_backend_is_refused() -> None:
+    build(SHOP)
+    plan = {
+        "system": {"compose": str(FILE)},
+        "workload": {"operations": {"order": {"post": "/", "service": "api"}}},
+        "driver_options": {"network_backend": "proxy"},
+    }
+    with pytest.raises(PlanError) as caught:
+        load_built_plan(plan)
+    assert [issue.path for issue in caught.value.issues] == ["driver_options.network_backend"]
 
 
 def test_missing_compose_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
