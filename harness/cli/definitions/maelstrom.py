@@ -6,7 +6,12 @@ from pathlib import Path
 
 import click
 
-from weaklink.harness.cli.definitions.shared import define_command, json_option, results_dir_option
+from weaklink.harness.cli.definitions.shared import (
+    define_command,
+    json_option,
+    parse_seed,
+    results_dir_option,
+)
 from weaklink.harness.cli.global_options import quiet_option, verbose_option
 from weaklink.harness.cli.help_format import SectionedGroup, argument
 
@@ -121,7 +126,13 @@ def maelstrom_app() -> None:
     metavar="INTEGER",
     help="Number of runs, with consecutive seeds.",
 )
-@click.option("--seed", default=0, metavar="INTEGER", help="First seed.")
+@click.option(
+    "--seed",
+    default=0,
+    type=parse_seed,
+    metavar="SEED",
+    help="First seed: an integer or a commit hash.",
+)
 @results_dir_option
 @json_option
 def maelstrom_test(

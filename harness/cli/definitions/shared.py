@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -62,6 +63,25 @@ def extend_command(
     return decorate
 
 
+def parse_seed(text: str | int) -> int:
+    """Convert an integer or a commit hash to a seed.
+
+    Only the first seven digits of a hash count, so its usual abbreviation gives the same seed.
+
+    Raises:
+        click.BadParameter: If `text` is neither.
+    """
+    text = str(text)
+    if not text.isdecimal() and re.fullmatch(r"[0-9a-fA-F]{7,64}", text):
+        text = text[:7]
+        if not text.isdecimal():
+            return int(text, 16)
+    try:
+        return int(text)
+    except ValueError:
+        raise click.BadParameter(f"expected an integer or a commit hash, got {text!r}") from None
+
+
 plans_argument = argument(
     "plans",
     nargs=-1,
@@ -85,14 +105,17 @@ hosts_option = click.option(
     "per node), or a comma-separated list of ssh://user@host:port.",
 )
 seed_option = click.option(
-    "--seed", type=int, metavar="INTEGER", help="First seed. Default: from the plan."
+    "--seed",
+    type=parse_seed,
+    metavar="SEED",
+    help="First seed: an integer or a commit hash. Default: from the plan.",
 )
 random_seed_option = click.option(
     "--seed",
-    type=int,
-    metavar="INTEGER",
-    help="First seed. If omitted, saved failures are retried first, and then random seeds "
-    "are used.",
+    type=parse_seed,
+    metavar="SEED",
+    help="First seed: an integer or a commit hash. If omitted, saved failures are retried first, "
+    "and then random seeds are used.",
 )
 max_time_option = click.option(
     "--max-time",
