@@ -140,9 +140,10 @@ def _check_keyword(
         hint = suggest_spelling(keyword, set(keywords))
         if CLIENTS not in keywords and find_suggestion(keyword, [CLIENTS]):
             hint = (
-                "a target is a node. To cut clients off, partition `links: [[clients, n1]]`. To "
-                "pause or crash the clients of a workload such as `lock`, give the workload a "
-                "`pause_probability` or `crash_probability` instead"
+                "a target is a node, not a client. The workloads `lock`, `election` and `barrier` "
+                "crash or pause their own clients: write `workload: {name: lock, "
+                "crash_probability: 0.1}`, or set `pause_probability`. To cut clients off, "
+                "partition `links: [[clients, n1]]`"
             )
         yield OptionError(path, f"unknown target {keyword!r}: {hint}", OptionCode.UNKNOWN_NAME)
 

@@ -116,6 +116,7 @@ SYNONYMS = (
         "followers replicas backups secondaries",
         "which selects one node; `{together: [follower, follower]}` selects two",
     ),
+    SynonymEntry("clients", "holder lock-holder lease-holder owner lock-owner waiter participant"),
     SynonymEntry("others", "rest remaining remainder"),
     SynonymEntry("together", "all all_of both and group"),
     SynonymEntry("one_of", "any any_of either or choice random"),

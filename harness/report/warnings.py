@@ -203,18 +203,29 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
 def warn_weak_reads(
     plan: Plan, results: Mapping[str, CheckResult], linearizable_read_mode: str
 ) -> list[RunNote]:
-    """Return a note if a run is not linearizable, and its `read_mode` permits that."""
+    """Return a note if a run checks linearizability, which its `read_mode` does not promise."""
     result = results.get("linearizable")
-    is_invalid = result is not None and result.verdict == Verdict.INVALID
-    if not (linearizable_read_mode and is_invalid) or "linearizable" in plan.expect:
+    if not linearizable_read_mode or result is None or "linearizable" in plan.expect:
         return []
     component = "workload" if "read_mode" in plan.workload.options else "system"
-    message = (
-        f"with its current `read_mode`, {plan.system.name} permits stale reads. For linearizable "
-        f"reads, give the {component} `read_mode: {linearizable_read_mode}` "
-        f"(--set {component}.read_mode={linearizable_read_mode}). To demonstrate stale reads, add "
-        "`expect: {linearizable: invalid}`"
+    cause = f"with its current `read_mode`, {plan.system.name} permits stale reads"
+    remedy = (
+        f"For linearizable reads, give the {component} `read_mode: {linearizable_read_mode}` "
+        f"(--set {component}.read_mode={linearizable_read_mode})"
     )
+    if result.verdict == Verdict.INVALID:
+        message = (
+            f"{cause}. {remedy}. To demonstrate stale reads, add "
+            "`expect: {linearizable: invalid}`"
+        )
+    elif result.verdict == Verdict.VALID:
+        message = (
+            f"{cause}, although this run had none. To provoke one, try more seeds "
+            "(--test-count 10), or partition n3 while clients read from it: "
+            f"`workload: {{name: register, readers: {{node: n3, threads: 3}}}}`. {remedy}"
+        )
+    else:
+        return []
     return [RunNote(NoteCode.STALE_READS_PERMITTED, message)]
 
 

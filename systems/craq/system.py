@@ -79,7 +79,7 @@ class CraqOptions(Options):
         failure_timeout: The time without a heartbeat after which a node is considered failed.
         drift: The maximum relative difference between the rates of two clocks that leases tolerate.
         lease_margin: Additional time that the manager waits for a lease to expire.
-        managers: The number of managers (m1, m2, ...), which elect one of them.
+        managers: The number of managers (m1, m2, ...), which elect one of them. At least 1.
         ensemble: The number of coordination servers (z1, z2, ...), which store the layout. With 0,
             a single manager stores it on its own disk.
         session_timeout: The timeout of sessions at the coordination service.
@@ -103,7 +103,7 @@ class CraqOptions(Options):
     failure_timeout: Period = 500 * MS
     drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
     lease_margin: Duration = 50 * MS
-    managers: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 2
+    managers: Annotated[int, Meta(ge=0, le=MAX_NODES)] = 2
     ensemble: Annotated[int, Meta(ge=0, le=MAX_NODES)] = 3
     session_timeout: Period = 1500 * MS
     update_entries: Annotated[int, Meta(ge=1)] = DEFAULT_LIMITS.update_entries
@@ -113,11 +113,15 @@ class CraqOptions(Options):
     bug: str | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error for each option that conflicts with another."""
-        return (
-            OptionError((key,), message, OptionCode.CONFLICT)
-            for key, message in self._find_conflicts()
-        )
+        """Yield an error if there is no manager, and for each conflict between options."""
+        if not self.managers:
+            message = (
+                "a chain needs at least 1 manager. To see the split brain that a partition causes "
+                "without one, run the plan `toy-split-brain`"
+            )
+            yield OptionError(("managers",), message, OptionCode.OUT_OF_RANGE)
+        for key, message in self._find_conflicts():
+            yield OptionError((key,), message, OptionCode.CONFLICT)
 
     def _find_conflicts(self) -> Iterator[tuple[str, str]]:
         """Yield `(option name, error message)` for each option that conflicts with another."""

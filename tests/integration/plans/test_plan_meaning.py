@@ -278,6 +278,37 @@ def test_permitted_stale_read_comes_with_an_option_that_prevents_it(
     assert main(["run", "plan.yaml", "--set", option]) == 0
 
 
+@pytest.mark.parametrize(("read_mode", "has_note"), [("plain", True), ("sync", False)])
+def test_pass_says_whether_stale_reads_were_permitted(read_mode: str, has_note: bool) -> None:
+    plan = make_plan(system={"name": "zookeeper", "read_mode": read_mode}, concurrency=1, rate=20)
+    result = run_plan(plan, RunOptions())
+    assert result.exit_code == 0
+    assert any(note.code == "stale-reads-permitted" for note in result.notes) == has_note
+
+
+@pytest.mark.parametrize(
+    ("keys", "alternative"),
+    [
+        ({"system": {"name": "craq", "managers": 0}}, "toy-split-brain"),
+        ({"fault": "fault: kill, targets: holder"}, "crash_probability"),
+        ({"fault": "fault: pause, targets: lock_owner"}, "pause_probability"),
+    ],
+)
+def test_impossible_experiment_names_the_alternative(
+    keys: dict[str, Any], alternative: str
+) -> None:
+    with pytest.raises(PlanError, match=alternative):
+        make_plan(**keys)
+
+
+def test_explanation_has_the_selections(capsys: pytest.CaptureFixture[str]) -> None:
+    trigger = "trigger: {sends: Ack, targets: tail}, duration: 1s"
+    make_plan(f"fault: slow, groups: [[n1, clients], n3], direction: inbound, {trigger}")
+    assert main(["validate", "--explain", "plan.yaml"]) == 0
+    output = " ".join(capsys.readouterr().out.split())
+    assert "the tail sends Ack" in output and "from (n3) to (n1 and the clients)" in output
+
+
 def test_explanation_has_the_location_and_text_of_a_named_plan(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
