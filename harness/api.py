@@ -55,7 +55,8 @@ def run(
 
     Returns:
         The result. Its exit code is 0 if every verdict matches the plan's expectation, 1 if one
-            does not, and 2 if one is unknown.
+            does not, and 2 if one is unknown. `evidence.performance` has the latency and the
+            throughput, by phase and operation.
 
     Raises:
         PlanError: If the plan is invalid.

@@ -38,6 +38,7 @@ from weaklink.apps.sweep.session_spec import CaseKind, RequestId
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.performance import PerformanceLimit, RunPhase
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 
 DEFAULT_TIME_LIMIT = 3 * SECOND
@@ -223,6 +224,11 @@ def make_recording_plan(
     if plan.thresholds.min_ok_ops == 0:
         thresholds = replace(thresholds, min_ok_ops=0)
     time_limit = plan.time_limit if keeps_time_limit else min(plan.time_limit, DEFAULT_TIME_LIMIT)
+    limits = tuple(  # The other bounds depend on the plan's load and faults.
+        PerformanceLimit(operation=limit.operation, max_outage=limit.max_outage)
+        for limit in plan.limits
+        if limit.max_outage and limit.phase is RunPhase.ALL
+    )
     return replace(
         plan.with_section(SweepSection, record_steps=True),
         name=f"sweep-{plan.name}",
@@ -233,6 +239,7 @@ def make_recording_plan(
         time_limit=time_limit,
         rate=plan.rate if keeps_rate else min(plan.rate or MAX_RATE, MAX_RATE),
         thresholds=thresholds,
+        limits=limits,
         expect={},
         test_count=1,
     )

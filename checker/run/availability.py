@@ -24,16 +24,17 @@ from weaklink.harness.analysis.outages import (
     FaultImpact,
     Outage,
     describe_outage,
+    describe_sparse_failures,
     find_fault_impacts,
     find_longest_failure_series,
     find_longest_outage,
 )
-from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.history import History
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
 MORE_REQUESTS_REMEDY = (
@@ -44,11 +45,9 @@ MORE_REQUESTS_REMEDY = (
 
 
 class AvailabilityChecker:
-    """Checks that the system recovers from faults, and that no outage is too long.
+    """Checks that the system recovers from faults, and measures its outages.
 
     Args:
-        max_outage: The longest allowed outage of any operation, as a duration such as "5s".
-            None means no limit.
         recovery_time: The time after the last fault, in nanoseconds, by which every kind of
             operation and every node that worked before must work again. It is at least 5 s. None
             disables this check.
@@ -59,18 +58,16 @@ class AvailabilityChecker:
     """
 
     name = "availability"
-    _analysis_class = RecoveryAnalysis
+    analysis_class = RecoveryAnalysis
 
     def __init__(
         self,
-        max_outage: str | float | None = None,
+        *,
         recovery_time: Nanos | None = 0,
         placement: ClientPlacement = UNKNOWN_PLACEMENT,
-        *,
         allow_late_recovery: bool = True,
         may_end_early: bool = False,
     ) -> None:
-        self._max_outage = None if max_outage is None else parse_duration(max_outage)
         self._recovery_time = (
             None if recovery_time is None else max(recovery_time, MIN_RECOVERY_TIME)
         )
@@ -79,7 +76,7 @@ class AvailabilityChecker:
         self._may_end_early = may_end_early
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check that the system recovered from faults, and that no outage was too long.
+        """Check that the system recovered from faults, and measure its outages.
 
         An outage is a period without a served request. The result's `data` has these keys,
         with times in nanoseconds:
@@ -110,7 +107,7 @@ class AvailabilityChecker:
             fault_stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip()
         )
         limit = self._recovery_time or MIN_RECOVERY_TIME
-        analysis = self._analysis_class(history.calls, history, self._placement, limit)
+        analysis = self.analysis_class(history.calls, history, self._placement, limit)
         calls = [
             call for call in history.calls if call.invoke.index not in analysis.served_elsewhere
         ]
@@ -127,52 +124,19 @@ class AvailabilityChecker:
         outcome = self._check_recovery(history, faults, analysis, longest, data)
         if isinstance(outcome, Violation):
             return result_from_violations(history, [outcome], data)
-        if self._max_outage is not None and longest.length > self._max_outage:
-            message = (
-                f"an outage lasted {data['longest_outage']}; "
-                f"`max_outage` is {format_duration(self._max_outage)}"
-            )
-            rule = ConsistencyRule(FindingCode.OUTAGE_TOO_LONG, "outage", message)
-            fields = {
-                "time_ns": longest.start,
-                "duration_ns": longest.length,
-                "limit_ns": self._max_outage,
-            }
-            return result_from_violations(history, [Violation(rule, message, fields=fields)], data)
 
         started = min([ok_times[0], *(fault.start for fault in faults)])
-        doubt = self._check_sparse_failures(calls, started, data)
+        scope, series = find_longest_failure_series(calls, started)
+        if series.length > longest.length + IDLE_THRESHOLD:  # Idle clients may hide an outage.
+            data["longest_outage"] += f"; {describe_sparse_failures(scope, series)}"
         if isinstance(outcome, Gap):
-            return replace(result_from_violations(history, [], data, doubt), gaps=(outcome,))
+            return replace(result_from_violations(history, [], data), gaps=(outcome,))
         if not outcome and self._recovery_time:
             self._count_unserved(analysis, data)
-        return result_from_violations(history, [], data, outcome or doubt)
+        return result_from_violations(history, [], data, outcome)
 
     def _count_unserved(self, analysis: RecoveryAnalysis, data: dict[str, Any]) -> None:
         data["unserved"] = analysis.count_excuses()
-
-    def _check_sparse_failures(
-        self, calls: Sequence[Call], started: Nanos, data: dict[str, Any]
-    ) -> Finding | None:
-        """Note in `data` if idle clients may hide a longer outage, and ask if that matters."""
-        scope, series = find_longest_failure_series(calls, started)
-        message = (
-            f"every request for {scope} failed for {format_duration(series.length)} from "
-            f"{format_duration(series.start)}, but too few were sent to measure an outage"
-        )
-        if self._max_outage is not None and series.length > self._max_outage:
-            return FindingCode.OUTAGE_NOT_MEASURED.finding(
-                message,
-                remedy="`max_outage` needs several requests a second. Increase the plan's `rate` "
-                "and `concurrency`, or the operation's `weight`.",
-                time_ns=series.start,
-                duration_ns=series.length,
-            )
-        if series.length > data["longest_ns"] + IDLE_THRESHOLD:
-            data["longest_outage"] += f"; {message}"
-        if self._max_outage is not None:
-            data["longest_outage"] += f" (`max_outage` is {format_duration(self._max_outage)})"
-        return None
 
     def _check_recovery(
         self,

@@ -44,7 +44,7 @@ _MANY_ATTEMPTS = 20
 _OUTAGE_REMEDY = (
     "If these faults are meant to stop the system, or end before it can fail over, set "
     "`thresholds: {min_ok_ops_during_faults: 0}` in the plan. To make a long outage a failure, "
-    "set `max_outage`."
+    "set `max_outage` in `limits`."
 )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from math import inf
 
@@ -80,7 +80,10 @@ class _OutageTracker:
 
 
 def find_longest_failure_series(
-    calls: Sequence[Call], since: Nanos, max_idle: float = inf
+    calls: Sequence[Call],
+    since: Nanos,
+    max_idle: float = inf,
+    clip: Callable[[Outage], Outage] | None = None,
 ) -> tuple[str, Outage]:
     """Find the longest series of requests of one operation or key, of which none was served.
 
@@ -89,6 +92,7 @@ def find_longest_failure_series(
         since: The time before which failures do not count.
         max_idle: How long the series may go without a pending request, in nanoseconds. The system
             may or may not have worked in that time.
+        clip: Returns the part of an outage that counts. By default, all of it does.
 
     Returns:
         The operation or key, such as "key 3", and the time from its first to its last failure.
@@ -111,14 +115,19 @@ def find_longest_failure_series(
             if earlier is not None and call.invoke.time - earlier.end <= max_idle:
                 start = earlier.start
             current[scope] = Outage(start, op.time)
-            if current[scope].length > longest.length:
+            counted = clip(current[scope]) if clip else current[scope]
+            if counted.length > longest.length:
                 name = scope
-                longest = current[scope]
+                longest = counted
     return name, longest
 
 
 def find_longest_outage(
-    history: History, faults: Sequence[FaultInterval], calls: Sequence[Call]
+    history: History,
+    faults: Sequence[FaultInterval],
+    calls: Sequence[Call],
+    operation: str | None = None,
+    clip: Callable[[Outage], Outage] | None = None,
 ) -> tuple[str, Outage]:
     """Find the longest outage of the whole system, of one operation, or of one key.
 
@@ -129,24 +138,20 @@ def find_longest_outage(
         history: The history.
         faults: Its faults.
         calls: Those of its calls that show whether the system was available.
+        operation: The only operation to consider, once the start-up is over.
+        clip: Returns the part of an outage that counts. By default, all of it does.
 
     Returns:
         The operation or key, and the outage. The former is "" if nothing at all was served for at
             least nine tenths of that time.
     """
-    kinds: dict[int, str] = {}  # By the index of each invocation and completion that counts.
-    for call in calls:
-        if not was_sent(call.last_op):
-            continue
-        kind = classify_operation(call.invoke)
-        is_wait = may_block(call.invoke) and (call.completion is None or is_served(call.completion))
-        if not is_wait:
-            kinds[call.invoke.index] = kind
-        if call.completion is not None and (not is_wait or is_answer(call.completion)):
-            kinds[call.completion.index] = kind
+    kinds = _classify_events(calls)
     ops = [op for op in _client_ops_by_time(history) if op.index in kinds]
     first_answer = next((op.time for op in ops if op.type != INVOKE and is_answer(op)), 0)
     started = min([first_answer, *(fault.start for fault in faults)])
+    if operation is not None:
+        ops = [op for op in ops if op.f == operation]
+        calls = [call for call in calls if call.invoke.f == operation]
     trackers = defaultdict(_OutageTracker, {"": _OutageTracker()})
     for op in ops:
         trackers[""].record(op)
@@ -157,17 +162,42 @@ def find_longest_outage(
     longest = Outage(0, 0)
     for f, tracker in trackers.items():
         for outage in tracker.finish(end):
+            if clip:
+                outage = clip(outage)
             start = max(outage.start, started)
             if outage.end - start > longest.length:
                 name = f"`{f}`" if f else ""
                 longest = Outage(start, outage.end)
     # Requests for one key are rare, so the wait for the next one must not count.
-    scope, series = find_longest_failure_series(calls, started, IDLE_THRESHOLD)
+    scope, series = find_longest_failure_series(calls, started, IDLE_THRESHOLD, clip)
     if series.length > longest.length:
         name = scope
         longest = series
     total = longest_outage(trackers[""].finish(end), longest.start, longest.end)
     return ("" if total.length >= 0.9 * longest.length else name), longest
+
+
+def _classify_events(calls: Sequence[Call]) -> dict[int, str]:
+    """Return the kind of operation of each invocation and completion that counts, by index."""
+    kinds = {}
+    for call in calls:
+        if not was_sent(call.last_op):
+            continue
+        kind = classify_operation(call.invoke)
+        is_wait = may_block(call.invoke) and (call.completion is None or is_served(call.completion))
+        if not is_wait:
+            kinds[call.invoke.index] = kind
+        if call.completion is not None and (not is_wait or is_answer(call.completion)):
+            kinds[call.completion.index] = kind
+    return kinds
+
+
+def describe_sparse_failures(scope: str, series: Outage) -> str:
+    """Describe a series of failures that is too sparse to prove an outage."""
+    return (
+        f"every request for {scope} failed for {format_duration(series.length)} from "
+        f"{format_duration(series.start)}, but too few were sent to measure an outage"
+    )
 
 
 def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval]) -> str:

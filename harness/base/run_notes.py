@@ -26,6 +26,8 @@ class NoteCode(StrEnum):
     MESSAGES_PER_OPERATION = "messages-per-operation"
     CONNECTIONS_REFUSED = "connections-refused"
     CONTROLLER_STALLED = "controller-stalled"
+    CPU_SATURATED = "cpu-saturated"
+    UNLIMITED_CAPACITY = "unlimited-capacity"
     ADAPTER_METHOD_FAILED = "adapter-method-failed"
     NODE_RESTARTED = "node-restarted"
     REPLICA_CAUGHT_UP = "replica-caught-up"

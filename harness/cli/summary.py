@@ -39,6 +39,7 @@ from weaklink.harness.report.evidence import (
     describe_gap_counts,
     describe_role_changes,
 )
+from weaklink.harness.report.performance_text import summarize_performance
 from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
 from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
@@ -144,7 +145,7 @@ def format_checks(
     """Format a table of the checks with their verdicts and reasons, followed by the evidence.
 
     Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Unless the
-    run passed, the evidence is limited to its faults and caveats.
+    run passed, the evidence is limited to its performance, faults and caveats.
     """
     repeated = _find_repeated_unknowns(results)
     rows = {
@@ -168,6 +169,10 @@ def format_checks(
                 "faults": describe_faults(evidence.faults, brief=True),
                 **evidence_rows,
             }
+        if evidence.performance.phases:
+            evidence_rows.pop("operations", None)
+            table = summarize_performance(evidence.performance, evidence.operations)
+            evidence_rows = {"operations": table, **evidence_rows}
         for label, lines in evidence_rows.items():
             rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)

@@ -34,6 +34,7 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.contracts.performance import PerformanceLimit
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
@@ -65,8 +66,8 @@ _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
 _YAML_STR_TAG = "tag:yaml.org,2002:str"
 _YAML_MAP_TAG = "tag:yaml.org,2002:map"
 # The keys that a saved plan has only if they are in use.
-_OMITTED_IF_EMPTY = ("burst_on_role_change", "pinned_clients", "overrides", "secrets")
-_OMITTED_IF_NONE = ("rate", "recovery_time", "max_outage")
+_OMITTED_IF_EMPTY = ("burst_on_role_change", "pinned_clients", "limits", "overrides", "secrets")
+_OMITTED_IF_NONE = ("rate", "recovery_time")
 
 
 class ComponentSpec(Struct, frozen=True):
@@ -410,7 +411,7 @@ class PlanDocument(Options, kw_only=False):
         recovery_time: How long the system may take to recover from the last fault, and the wait
             before the final reads. If it is not set, the wait is 5 s, and a late recovery is only a
             warning.
-        max_outage: The longest time for which an operation may go unserved, even during a fault.
+        limits: Bounds on the latency, throughput and outages of operations.
         checkers: Additional checkers, by name or as `module:factory`.
         expect: The expected verdict of each checker. The default is `valid`.
         accept_gaps: The codes of the gaps that do not keep a run or a sweep from passing.
@@ -442,7 +443,7 @@ class PlanDocument(Options, kw_only=False):
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = DEFAULT_NODES
     hosts: _Hosts = "local"
     recovery_time: Duration | None = None
-    max_outage: Duration | None = None
+    limits: OneOrMany[PerformanceLimit] = ()
     checkers: OneOrMany[str] = ()
     expect: Mapping[str, Verdict] = {}
     accept_gaps: OneOrMany[GapCode] = ()

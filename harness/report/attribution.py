@@ -19,6 +19,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.report.warnings import (
@@ -167,6 +168,10 @@ def attribute_verdict(
         return FailureAttribution(
             MACHINE, "This check depends on timing, and the machine stalled during the run."
         )
+    if check_name == LIMITS_CHECK and NoteCode.CPU_SATURATED in note_codes:
+        return FailureAttribution(
+            MACHINE, "This check depends on timing, and the run had no CPU time to spare."
+        )
 
     misuse_notes = [
         note for note in warn_uniform_failures(history) if note.code != NoteCode.NODE_ALWAYS_FAILED
@@ -236,6 +241,8 @@ def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Ano
         return "The system made no progress, although enough of its nodes were healthy."
     if check_name == "availability":
         return "Clients were not served when the plan requires the system to be available."
+    if check_name == LIMITS_CHECK:
+        return "The system was slower or less available than the plan's `limits` allow."
     if check_name == "convergence":
         return "The nodes still held different data after all faults were healed."
     if check_name == "operation-assertions":

@@ -292,7 +292,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
             *(sanitize_line(line)[:MAX_DETAILS_CHARS] for line in remarks[:MAX_NOTES]),
         ),
         error=error,
-        evidence=collect_evidence(plan, history, outcomes),
+        evidence=replace(collect_evidence(plan, history, outcomes), performance=run.performance),
         replay=run.replay,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
         sections=additions.failure_sections,

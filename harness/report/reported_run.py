@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import Anomaly, CheckResult
@@ -35,6 +36,7 @@ class ReportedRun(Struct, frozen=True):
         error: The error that ended the run, if any.
         replay: Whether the failure reproduced, if the run was replayed.
         changed_settings: How each built-in database differed from a stock server.
+        performance: The latency and throughput.
     """
 
     directory: Path
@@ -50,6 +52,7 @@ class ReportedRun(Struct, frozen=True):
     error: ErrorInfo | None = None
     replay: ReplayResult | None = None
     changed_settings: Sequence[DatabaseSettings] = ()
+    performance: RunPerformance = RunPerformance()
 
     @property
     def ranked_results(self) -> dict[str, CheckResult]:

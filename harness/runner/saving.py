@@ -228,6 +228,7 @@ def _render_report(
             notes=outcome.notes,
             replay=outcome.replay,
             changed_settings=outcome.changed_settings,
+            performance=outcome.evidence.performance,
         )
         plot_command = "" if plot else format_report_command(run_dir)
         write = partial(report.write_report, reported, plot_command=plot_command)

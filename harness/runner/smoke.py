@@ -146,6 +146,7 @@ def make_smoke_plan(built: BuiltPlan) -> Plan:
         built.plan,
         nemesis=(),
         expect={},
+        limits=(),
         ops=None,
         pinned_clients=PinnedClients(),
         concurrency=1 if has_order else built.plan.concurrency,

@@ -163,8 +163,8 @@ def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
         names = join_with_conjunction(list(kinds), "or")
         yield SearchNotice(f"no {names} faults are generated{scope}: {reason}")
 
-    if any(plan.max_outage is not None for plan in plans):
-        yield SearchNotice("`max_outage` is not checked, because random faults may stop all nodes")
+    if any(plan.limits for plan in plans):
+        yield SearchNotice("`limits` are not checked, because random faults may stop all nodes")
     setting_names = dict.fromkeys(name for plan in plans for name in list_fuzzable_settings(plan))
     if setting_names:
         yield SearchNotice(

@@ -20,6 +20,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
@@ -174,7 +175,7 @@ def shrink_saved_run(
 ) -> ShrinkResult | None:
     """Find the smallest plan that reproduces a run's failure, and save it in `run_dir`.
 
-    The shrunk run has no more faults and no more operations than the original. Return None if no
+    The shrunk run is no larger than the original, as `shrink_run` defines. Return None if no
     such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved, and
     a note on the exception gives its path. `_start_stopwatch` explains how time is counted.
     `accepted_failures` is as in `RunOptions`, and keeps those from hiding the run's own failure.
@@ -232,7 +233,7 @@ def shrink_saved_run(
     outcome, reproductions = _confirm_shrunk_plan(shrunk_plan, repro_command, results_dir, trials)
     fault_count = _count_faults(shrunk_plan, outcome)
     # Live runs vary, so the confirmation run may be larger than the original.
-    if fault_count > original.fault_count or outcome.ops > original.op_count:
+    if not original.can_shrink_to(fault_count, outcome.ops):
         _discard_shrunk_plan(path, outcome, results_dir)
         return None
 
@@ -316,7 +317,9 @@ def _make_failing_run(
     """Convert a run's history and check results into the form that the shrinker works with."""
     result = results.get(signature.check)
     stop_time = metrics.get("simulated_end") if signature.check == "invariants" else None
-    return make_failing_run(plan, history, result, stop_time)
+    run = make_failing_run(plan, history, result, stop_time)
+    load_codes = (FindingCode.LATENCY_TOO_HIGH, FindingCode.THROUGHPUT_TOO_LOW)
+    return replace(run, depends_on_load=signature.code in load_codes)
 
 
 def _select_target_failure(
@@ -472,11 +475,7 @@ class _TrialRunner:
         )
         if run and not plan.driver.deterministic:
             run = self.run_once(plan) or self.run_once(plan)
-        if (
-            run is None
-            or run.fault_count > self._original.fault_count
-            or run.op_count > self._original.op_count
-        ):
+        if run is None or not self._original.can_shrink_to(run.fault_count, run.op_count):
             return None
         self.best = min(run, self.best, key=lambda run: run.size)
         return run

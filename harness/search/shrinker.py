@@ -90,6 +90,8 @@ class FailingRun(Struct, frozen=True):
         fault_count: The number of faults that were applied.
         failure_time: The time by which the failure had fully occurred, if known.
         counterexample: The indexes in `history.calls` of the operations that prove the failure.
+        depends_on_load: Whether the failure is a latency or a throughput. Fewer operations would
+            change what it means, so only faults are removed.
     """
 
     plan: Plan
@@ -97,6 +99,7 @@ class FailingRun(Struct, frozen=True):
     fault_count: int
     failure_time: Nanos | None = None
     counterexample: frozenset[int] = frozenset()
+    depends_on_load: bool = False
 
     @property
     def op_count(self) -> int:
@@ -106,7 +109,13 @@ class FailingRun(Struct, frozen=True):
     @property
     def size(self) -> int:
         """The cost that the shrinker minimizes: roughly the faults times the operations."""
-        return (self.fault_count + 1) * (self.op_count + 20)
+        op_count = 0 if self.depends_on_load else self.op_count
+        return (self.fault_count + 1) * (op_count + 20)
+
+    def can_shrink_to(self, fault_count: int, op_count: int) -> bool:
+        """Return whether a run with these counts is no larger than this one."""
+        has_more_ops = op_count > self.op_count and not self.depends_on_load
+        return fault_count <= self.fault_count and not has_more_ops
 
 
 # Runs a plan. Returns None if the run does not reproduce the failure.
@@ -153,9 +162,9 @@ def shrink_run(
 ) -> FailingRun:
     """Return the smallest failing run that is found within the time budget.
 
-    The result has no more faults and no more operations than `original`, and is `original` itself
-    if no candidate reproduced the failure. `budget_used` returns the fraction of the budget that
-    has been spent.
+    The result has no more faults than `original`, and no more operations unless the failure
+    depends on the load. It is `original` itself if no candidate reproduced the failure.
+    `budget_used` returns the fraction of the budget that has been spent.
     """
     plan = replace(
         original.plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS
@@ -169,6 +178,11 @@ def shrink_run(
 
     # Step 1: fix the times and targets of the faults, and end the run at the failure.
     timed = replace(plan, nemesis=extract_applied_faults(plan, original.history))
+    if original.depends_on_load:
+        shrinker.try_plans(timed)
+        deletion = _ProbabilisticDeletion("nemesis", _estimate_fault_priors)
+        shrinker.run_passes((deletion,), 1, lambda run: run.fault_count <= 1)
+        return original if shrinker.best is start else shrinker.best
     timed_run = replace(start, plan=timed)
     shrinker.try_plans(
         _truncate_after_failure(timed_run, FAILURE_SLACK),
@@ -239,8 +253,7 @@ class _Shrinker:
             original = self._original
             if (
                 run
-                and run.fault_count <= original.fault_count
-                and run.op_count <= original.op_count
+                and original.can_shrink_to(run.fault_count, run.op_count)
                 and run.size <= self.best.size
             ):
                 self.best = run

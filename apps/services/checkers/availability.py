@@ -51,14 +51,13 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
             allowed, a disruption is then permanent only after ten minutes.
     """
 
-    _analysis_class = CustomOperationAnalysis
+    analysis_class = CustomOperationAnalysis
 
     def __init__(
         self,
-        max_outage: str | float | None = None,
+        *,
         recovery_time: Nanos | None = 0,
         placement: ClientPlacement = UNKNOWN_PLACEMENT,
-        *,
         allow_late_recovery: bool = True,
         may_end_early: bool = False,
         has_custom_operations: bool = False,
@@ -66,9 +65,8 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
         has_lasting_faults: bool = False,
     ) -> None:
         super().__init__(
-            max_outage,
-            recovery_time,
-            placement,
+            recovery_time=recovery_time,
+            placement=placement,
             allow_late_recovery=allow_late_recovery,
             may_end_early=may_end_early,
         )

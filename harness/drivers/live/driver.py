@@ -35,6 +35,7 @@ from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, te
 from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
+from weaklink.harness.drivers.live.cpu_load import CpuLoadMeter
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.op import TRACE_F, Op, observation
@@ -108,6 +109,7 @@ class LiveRun:
         self._commands: deque[DriverCommand] = deque()
         self._is_executing = False
         self._injections: set[asyncio.Task[None]] = set()
+        self._cpu_load = CpuLoadMeter()
 
     async def execute(self) -> DriverResult:
         """Start the cluster, run the test, collect the final states, and stop all processes."""
@@ -133,6 +135,7 @@ class LiveRun:
             await cluster.wait_until_stable()
             node_states = await cluster.collect_final_states()
             metrics = {"ready_s": round(startup_s, 3), **await cluster.collect_metrics()}
+            metrics |= self._cpu_load.collect_metrics()
             if missed_time > STALL_THRESHOLD:
                 metrics["stalled_s"] = round(missed_time / SECOND, 1)
             await cluster.wait_for_exit_reports()
@@ -195,6 +198,7 @@ class LiveRun:
         """Run the workload and the faults until they end, and report progress periodically."""
         self._cluster.roles.start_reporting(self._on_observation)
         self._cluster.watch_triggers()
+        self._cpu_load.start_interval()
         self._start_workload()
         while not self._finished.done():
             self._report_status()
@@ -204,6 +208,7 @@ class LiveRun:
                 timeout=self._status_interval_s,
                 return_when=asyncio.FIRST_COMPLETED,
             )
+            self._cpu_load.start_interval()
             if self._cluster.failed.done():
                 self._cluster.failed.result()
         self._finished.result()
@@ -233,6 +238,7 @@ class LiveRun:
     def _execute_command(self, command: DriverCommand) -> None:
         """Invoke an operation, set the wake-up timer, start a fault, or finish the run."""
         if isinstance(command, InvokeCommand):
+            self._cpu_load.note_invocation()
             self._environment.clients.invoke(command)
         elif isinstance(command, WakeCommand):
             self._wake_timers.set("wake", max(0, command.time - self._clock.now()))

@@ -33,6 +33,7 @@ from weaklink.harness.report.html.anomaly_view import (
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.html.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.html.page_data import build_page_data, encode_page_data
+from weaklink.harness.report.performance_text import tabulate_performance
 from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
 from weaklink.harness.report.plots.swimlanes import (
     count_observations,
@@ -121,6 +122,7 @@ def write_run_page(
         "checks": build_verdict_rows(outcomes),
         "changed_settings": run.changed_settings,
         "evidence": describe_evidence(collect_evidence(plan, history, outcomes)),
+        "performance": tabulate_performance(run.performance),
         "faults": [build_fault_row(event, outages) for event in fault_events[:MAX_FAULTS]],
         "omitted_faults": max(len(fault_events) - MAX_FAULTS, 0),
         "recovery_times": describe_recovery_times(outcomes),

@@ -12,10 +12,10 @@ from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.thresholds import ThresholdChecker
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
+from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
@@ -53,6 +53,8 @@ class CheckerBuilder:
         )
         if "availability" not in checkers:  # A workload may bring a different one.
             checkers["availability"] = self._build_availability_checker()
+        if plan.limits:
+            checkers[LIMITS_CHECK] = self._build_limit_checker()
         self._add_named_checkers(checkers, ("stats", *plan.checkers))
         return checkers
 
@@ -107,10 +109,21 @@ class CheckerBuilder:
         must_recover = not (self._built.may_destroy_data or self._allows_outage)
         return partial(
             self._availability_checker_class,
-            max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
             recovery_time=plan.final_read_delay if must_recover else None,
             placement=ClientPlacement(self._built.nodes, plan.concurrency),
             allow_late_recovery=plan.recovery_time is None,
+        )
+
+    def _build_limit_checker(self) -> Checker:
+        from weaklink.checker.run.limits import LimitChecker
+
+        plan = self._plan
+        return LimitChecker(
+            plan.limits,
+            plan.time_limit,
+            plan.listed_op_count,
+            ClientPlacement(self._built.nodes, plan.concurrency),
+            self._availability_checker_class.analysis_class,
         )
 
     def _add_named_checkers(self, checkers: dict[str, Checker], names: Sequence[str]) -> None:
@@ -124,13 +137,13 @@ class CheckerBuilder:
 def names_any_check(plan: Plan) -> bool:
     """Return whether a plan asks for another check that could find a violation.
 
-    That can be a checker, a forbidden log pattern, `max_outage`, or an expected `invalid` verdict.
+    That can be a checker, a forbidden log pattern, a limit, or an expected `invalid` verdict.
     """
     logs = log_rules(plan)
     return bool(
         set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
         or any(rules.forbid for rules in (logs, *logs.services.values()))
-        or plan.max_outage is not None
+        or plan.limits
         or Verdict.INVALID in plan.expect.values()
     )
 

@@ -110,7 +110,7 @@ class GeneratorBuilder:
             # Listed operations have fixed times, so the faults between them must keep theirs.
             return False
         # A fault during the first election would make it look like an outage that the fault caused.
-        return self._runs_processes or self._plan.max_outage is not None
+        return self._runs_processes or bool(self._plan.limits)
 
     def _outlasts_failures(self) -> bool:
         """Return whether a run without faults continues while its last requests fail."""

@@ -24,6 +24,7 @@ from weaklink.harness.contracts.nemesis import (
     ExternalSystemAction,
     Nemesis,
 )
+from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
     System,
@@ -57,6 +58,7 @@ AUTOMATIC_CHECKS = frozenset(
         "evidence",
         "faults-applied",
         "invariants",
+        "limits",
         "liveness",
         "logs",
         "node-crashes",
@@ -76,6 +78,23 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
     if plan.stop_on:
         yield from _check_stop_on(plan, workload)
     yield from _check_ops(plan, workload, system)
+    yield from _check_limits(plan, workload)
+
+
+def _check_limits(plan: Plan, workload: Workload) -> Iterator[OptionError]:
+    """Yield an error for each limit that no run of the plan could meet."""
+    op_names = workload.workload_operations or workload.required_operations
+    rate = plan.resolve_rate(workload.rate)
+    for index, limit in enumerate(plan.limits):
+        path = ("limits", index)
+        # The operations of user code are unknown until it is imported.
+        if op_names and limit.operation is not None and limit.operation not in op_names:
+            hint = suggest_spelling(limit.operation, op_names)
+            message = f"the workload has no operation {limit.operation!r}: {hint}"
+            yield OptionError((*path, "operation"), message, OptionCode.UNKNOWN_NAME)
+        if plan.ops is None and limit.min_throughput and limit.min_throughput > rate:
+            message = f"clients send only {rate:g} operations per second: increase `rate`"
+            yield OptionError((*path, "min_throughput"), message, OptionCode.CONFLICT)
 
 
 def _check_system_support(plan: Plan, workload: Workload, system: System) -> Iterator[OptionError]:
@@ -570,6 +589,8 @@ def _list_running_checks(plan: Plan, workload: Workload | None, system: System |
     }
     running |= {short_name(name) for name in plan.checkers}
     running |= plan.declared_checks
+    if plan.limits:
+        running.add(LIMITS_CHECK)
     if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
         running.add("corruption")
     if system is None or system.reports_state:

@@ -7,12 +7,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from msgspec import Struct, convert
+from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import LimitExceeded, TimeBudget, run_within_limits
 from weaklink.checker.base.limited_check import describe_omission, load_within_limit
 from weaklink.harness import report
+from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
@@ -74,15 +75,24 @@ class RecheckedRun(Struct, frozen=True):
         saved = self.run.results.get("driver")
         return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(self.run.plan)
 
+    @property
+    def performance(self) -> RunPerformance:
+        """The saved figures, which include what only the driver knew, or else empty ones."""
+        try:
+            return convert(self.run.results.get("evidence"), RunEvidence).performance
+        except ValidationError:
+            return RunPerformance()
+
     def collect_evidence(self) -> tuple[RunEvidence, tuple[str, ...]]:
         """Return the evidence, and a note if it is empty because the time limit was reached."""
         plan = self.run.plan
         node_kinds = get_system_traits(plan.system.name).node_kinds
         collect = partial(collect_evidence, plan, self.run.history, self.outcomes, node_kinds)
         try:
-            return collect() if self.budget is None else run_within_limits(self.budget, collect), ()
+            evidence = collect() if self.budget is None else run_within_limits(self.budget, collect)
         except LimitExceeded as error:
             return RunEvidence(), (describe_omission("the evidence", error.finding, *LIMIT_HINTS),)
+        return replace(evidence, performance=self.performance), ()
 
 
 def recheck_run(
@@ -204,6 +214,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
         changed_settings=convert(
             saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
         ),
+        performance=rechecked.performance,
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
     )

@@ -68,6 +68,8 @@ def _find_gaps(run: FinishedRun, suite: CheckSuite, performed_checks: set[str]) 
         gaps.append(run_gaps.make_abandoned_gap(run.driver_result.stop_reason))
     elif run.alarm and all(check.verdict != Verdict.INVALID for check in suite.results.values()):
         gaps.append(run_gaps.make_unfinished_gap("`stop_on` ended the run without a violation"))
+    elif run.plan.limits:
+        gaps.append(run_gaps.make_unfinished_gap("the run ended too early to check its `limits`"))
     return gaps
 
 

@@ -2,32 +2,76 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
+from typing import Any
+
 from weaklink.harness.analysis.performance import (
     RunPerformance,
     ThroughputBasis,
     measure_performance,
 )
 from weaklink.harness.analysis.phases import split_into_phases
-from weaklink.harness.plan.schema import UNLIMITED_RATE
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
+from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.runner.driving import FinishedRun
+
+SATURATED_CPU_SHARE = 0.85
 
 
 def measure_run(run: FinishedRun) -> RunPerformance:
     """Return the latency, throughput and message counts of a run."""
     plan = run.plan
+    if not get_report_extension(plan).has_load:
+        return RunPerformance()
     rate = plan.resolve_rate(run.test.workload_rate)
     is_paced = plan.ops is None and rate != UNLIMITED_RATE
     return measure_performance(
         split_into_phases(run.history, plan.time_limit, plan.listed_op_count),
-        _find_basis(run),
+        find_basis(plan, run.driver_result.metrics),
         rate if is_paced else None,
         run.driver_result.message_counters,
     )
 
 
-def _find_basis(run: FinishedRun) -> ThroughputBasis:
-    if not run.plan.driver.deterministic:
-        return ThroughputBasis.MEASURED
-    if run.plan.service_times:
+def find_basis(plan: Plan, metrics: Mapping[str, Any]) -> ThroughputBasis:
+    """Return what the throughput of a run rests on, given its driver's metrics."""
+    if plan.service_times:
         return ThroughputBasis.SERVICE_TIMES
-    return ThroughputBasis.UNLIMITED_CAPACITY
+    if plan.driver.deterministic:
+        return ThroughputBasis.UNLIMITED_CAPACITY
+    if metrics.get("controller_cpu", 0) >= SATURATED_CPU_SHARE:
+        return ThroughputBasis.BUSY_CONTROLLER
+    if metrics.get("machine_cpu", 0) >= SATURATED_CPU_SHARE:
+        return ThroughputBasis.BUSY_MACHINE
+    return ThroughputBasis.MEASURED
+
+
+def warn_about_basis(run: FinishedRun) -> Iterator[RunNote]:
+    """Yield a note if a plan measures figures that do not show what the system can do."""
+    plan = run.plan
+    basis = find_basis(plan, run.driver_result.metrics)
+    if basis is ThroughputBasis.UNLIMITED_CAPACITY and _measures_throughput(run):
+        remedy = "Measure it with --driver live"
+        if run.test.capabilities.supports_service_times:
+            remedy = "Model the capacity with `service_times`, or measure it with --driver live"
+        message = (
+            "simulated nodes have unlimited capacity, so the throughput depends only on the "
+            f"clients and on network and disk delays. {remedy}"
+        )
+        yield RunNote(NoteCode.UNLIMITED_CAPACITY, message)
+    if plan.limits and basis in (ThroughputBasis.BUSY_CONTROLLER, ThroughputBasis.BUSY_MACHINE):
+        message = (
+            "the run had no CPU time to spare, so the system may be faster than measured. Lower "
+            "the `rate`, or use an idle machine"
+        )
+        yield RunNote(NoteCode.CPU_SATURATED, message)
+
+
+def _measures_throughput(run: FinishedRun) -> bool:
+    """Return whether a plan bounds the throughput, or has clients go at full speed throughout."""
+    plan = run.plan
+    if any(limit.min_throughput for limit in plan.limits):
+        return True
+    is_unpaced = plan.ops is None and plan.rate == UNLIMITED_RATE
+    return is_unpaced and run.history.end_time >= plan.time_limit

@@ -37,7 +37,7 @@ from weaklink.harness.runner.checking.accepted_failures import (
     mark_accepted_checks,
 )
 from weaklink.harness.runner.checking.check_suite import note_omissions
-from weaklink.harness.runner.checking.run_performance import measure_run
+from weaklink.harness.runner.checking.run_performance import measure_run, warn_about_basis
 from weaklink.harness.runner.driving import FinishedRun, RunStart
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.run_options import RunOptions
@@ -156,6 +156,7 @@ def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -
     yield from warn_weak_reads(plan, check_results, system.capabilities.linearizable_read_mode)
     yield from warn_untolerated_faults(plan, system)
     yield from warn_delayed_faults(history)
+    yield from warn_about_basis(run)
     yield from warn_duplicate_deliveries(check_results)
     if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)

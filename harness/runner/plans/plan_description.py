@@ -99,6 +99,8 @@ def _describe_checks(resolved: ResolvedPlan) -> Iterator[str]:
     plan = resolved.plan
     names = list(resolved.valid_workload.checkers) if resolved.valid_workload else []
     names += [*plan.checkers, *sorted(plan.declared_checks)]
+    if plan.limits:
+        names.append("limits")
     if names:
         quoted = [f"`{name}`" for name in dict.fromkeys(names)]
         yield f"The checks include {join_with_conjunction(quoted, 'and')}."

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, serialize_duration
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
@@ -149,7 +150,8 @@ def generate_plan(
         description="",
         nemesis=(),
         thresholds=NO_THRESHOLDS,
-        max_outage=None,
+        limits=(),
+        expect={name: verdict for name, verdict in base.expect.items() if name != LIMITS_CHECK},
         seed=seed,
         test_count=1,
         path=None,

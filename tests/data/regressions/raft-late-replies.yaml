@@ -7,4 +7,4 @@ nemesis:
 time_limit: 20s
 rate: 20
 seed: 1
-max_outage: 3s
+limits: {max_outage: 3s}

@@ -44,9 +44,9 @@ def test_writes_must_recover_after_the_final_heal(monkeypatch: pytest.MonkeyPatc
 
 
 def test_outage_during_a_fault_is_shown_and_can_be_bounded() -> None:
-    passed = run_plan(load_plan(PLAN | {"max_outage": "2s"}), RunOptions())
+    passed = run_plan(load_plan(PLAN | {"limits": {"max_outage": "2s"}}), RunOptions())
     assert passed.exit_code == 0
-    failed = run_plan(load_plan(PLAN | {"max_outage": "500ms"}), RunOptions())
-    assert failed.results["availability"].has_code(FindingCode.OUTAGE_TOO_LONG)
+    failed = run_plan(load_plan(PLAN | {"limits": {"max_outage": "500ms"}}), RunOptions())
+    assert failed.results["limits"].has_code(FindingCode.OUTAGE_TOO_LONG)
     for result in (passed, failed):
         assert "during kill all" in result.evidence.longest_outage

@@ -36,9 +36,11 @@ def test_delay_that_outlasts_its_healing_is_unknown(system: Any, tmp_path: Path)
 @pytest.mark.quick
 def test_start_up_does_not_excuse_an_outage_that_an_early_fault_causes(tmp_path: Path) -> None:
     fault = {"fault": "pause", "targets": "all", "at": "0s", "duration": "2s"}
-    result = run(tmp_path, system="raft", nemesis=[fault], time_limit="4s", max_outage="1s")
+    result = run(
+        tmp_path, system="raft", nemesis=[fault], time_limit="4s", limits={"max_outage": "1s"}
+    )
     assert result.exit_code == EXIT_FAILED
-    assert result.results["availability"].has_code("outage-too-long")
+    assert result.results["limits"].has_code("outage-too-long")
 
 
 @pytest.mark.quick

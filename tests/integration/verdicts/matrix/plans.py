@@ -83,7 +83,7 @@ def build_plan(combination: Combination, directory: Path) -> dict[str, Any]:
         plan["thresholds"]["reads_per_node"] = 0
     if combination.behavior is Behavior.FIRST_ELECTION and combination.driver == "sim":
         # The first election is longer than this limit, and a delay of 1 ms causes no outage.
-        plan["max_outage"] = "250ms"
+        plan["limits"] = {"max_outage": "250ms"}
         plan["nemesis"] = [fault | {"fault": "slow", "delay": "1ms"} for fault in plan["nemesis"]]
     return plan
 

@@ -9,13 +9,20 @@ from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from tests.support.seeds import Seeds
 from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.limits import LimitChecker
 from weaklink.harness.analysis.outages import Outage, longest_outage
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
+from weaklink.harness.contracts.performance import PerformanceLimit
 from weaklink.harness.history.history import History
 
 
 def run_checker(checker: Checker, history: History) -> CheckResult:
     return checker.check(history, UnlimitedBudget())
+
+
+def check_outages(history: History, max_ms: int) -> CheckResult:
+    limit = PerformanceLimit(max_outage=max_ms * MS)
+    return run_checker(LimitChecker([limit], history.end_time), history)
 
 
 def failed_op(start: float, end: float, process: int, f: str, error: Any) -> list[Any]:
@@ -95,16 +102,6 @@ def test_longest_outage_search_agrees_with_brute_force() -> None:
         assert longest_outage(outages, start, end).length == max(during, default=0)
 
 
-def test_availability_enforces_optional_limit() -> None:
-    history = build_history(ok_op(0, 1, 0, "read", 1), ok_op(2, 900, 0, "read", 1))
-    result = run_checker(AvailabilityChecker(max_outage="500ms"), history)
-    assert result.verdict == Verdict.INVALID
-    assert result.message == (
-        "an outage lasted 898 ms, from 2 ms, without a fault; `max_outage` is 500 ms"
-    )
-    assert run_checker(AvailabilityChecker(max_outage=1), history).verdict == Verdict.VALID
-
-
 def test_system_that_never_recovers_is_invalid() -> None:
     partition = [
         fault_op(900, "start-partition", fault="partition", state="installed"),
@@ -182,8 +179,10 @@ def test_outage_of_one_key_counts_while_another_key_is_served() -> None:
             rows.append([(at + 1, 0, "fail", "read", None, fields | {"error": "unavailable"})])
         else:
             rows.append([(at + 1, 0, "ok", "read", 1, fields)])
-    result = run_checker(AvailabilityChecker("3s"), build_history(*rows))
+    history = build_history(*rows)
+    result = check_outages(history, 3_000)
     assert [finding.code for finding in result.findings] == ["outage-too-long"]
+    result = run_checker(AvailabilityChecker(), history)
     assert result.data["longest_outage"].startswith("3.8 s for key 1")
 
 
@@ -193,10 +192,11 @@ def test_sparse_failures_neither_meet_nor_exceed_the_limit() -> None:
         *(failed_op(at, at + 1, 0, "read", "unavailable") for at in (2_000, 4_000, 6_000)),
         ok_op(8_000, 8_001, 0, "read", 1),
     )
-    result = run_checker(AvailabilityChecker("3s"), history)
+    result = check_outages(history, 3_000)
     assert result.verdict == Verdict.UNKNOWN
-    assert [finding.code for finding in result.findings] == ["outage-not-measured"]
-    result = run_checker(AvailabilityChecker("5s"), history)
+    assert [finding.code for finding in result.findings] == ["limit-not-measured"]
+    assert check_outages(history, 5_000).verdict == Verdict.VALID
+    result = run_checker(AvailabilityChecker(), history)
     assert result.verdict == Verdict.VALID
     assert "`read` failed for 4 s" in result.data["longest_outage"]
 

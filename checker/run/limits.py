@@ -1,0 +1,249 @@
+"""Check a run against the plan's limits on latency, throughput and outages.
+
+docs/reference/performance.md states the semantics.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property, partial
+from math import ceil
+from typing import Any, NamedTuple
+
+from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
+from weaklink.checker.run.availability import MIN_RECOVERY_TIME
+from weaklink.checker.run.recovery import RecoveryAnalysis
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.outages import (
+    Outage,
+    describe_outage,
+    describe_sparse_failures,
+    find_longest_failure_series,
+    find_longest_outage,
+)
+from weaklink.harness.analysis.performance import MIN_REQUESTS, find_percentile
+from weaklink.harness.analysis.phases import PhasedRequests, split_into_phases
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.client.served import is_answer, was_sent
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.history import Call, History
+
+MIN_SUCCESSES = 5  # A throughput is measured if this many operations succeeded, or should have.
+_PERCENTILES = {"p50": 50, "p95": 95, "p99": 99, "max_latency": 100}
+_BREACH_CODES = {
+    **dict.fromkeys(_PERCENTILES, FindingCode.LATENCY_TOO_HIGH),
+    "min_throughput": FindingCode.THROUGHPUT_TOO_LOW,
+    "max_outage": FindingCode.OUTAGE_TOO_LONG,
+}
+_PHASE_REMEDIES = {
+    RunPhase.BEFORE: "Start the first fault later, as with `at: 5s`",
+    RunPhase.DURING: "Give the faults a longer `duration`",
+    RunPhase.AFTER: "End the faults earlier, increase `time_limit`",
+    RunPhase.ALL: "Increase `time_limit`",
+}
+
+
+class _Assessment(NamedTuple):
+    """The verdict on one bound, with a phrase and the fields that say what was measured."""
+
+    verdict: Verdict
+    observation: str
+    details: dict[str, Any] | None = None
+    remedy: str = ""
+
+
+class LimitChecker:
+    """Checks the plan's `limits`.
+
+    Args:
+        limits: The limits.
+        time_limit: The plan's time limit, in nanoseconds.
+        listed_ops: The length of the plan's `ops`, if it has that key.
+        placement: The node of each client.
+        analysis_class: Decides which unserved requests another node could have served.
+    """
+
+    name = LIMITS_CHECK
+
+    def __init__(
+        self,
+        limits: Sequence[PerformanceLimit],
+        time_limit: Nanos,
+        listed_ops: int | None = None,
+        placement: ClientPlacement = UNKNOWN_PLACEMENT,
+        analysis_class: type[RecoveryAnalysis] = RecoveryAnalysis,
+    ) -> None:
+        self._limits = limits
+        self._time_limit = time_limit
+        self._listed_ops = listed_ops
+        self._placement = placement
+        self._analysis_class = analysis_class
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Return a finding for each breached bound, or else for each that was not measured."""
+        requests = split_into_phases(history, self._time_limit, self._listed_ops)
+        run = _MeasuredRun(history, requests, self._placement, self._analysis_class)
+        statements = []
+        findings: dict[Verdict, list[Finding]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
+        for limit in self._limits:
+            for bound, value in limit.list_bounds().items():
+                assessment = run.assess(limit, bound, value)
+                message = _describe(limit, bound, value, assessment)
+                if assessment.verdict is Verdict.VALID:
+                    statements.append(message)
+                else:
+                    finding = _make_finding(limit, bound, assessment, message)
+                    findings[assessment.verdict].append(finding)
+
+        for verdict, found in findings.items():
+            if found:
+                return CheckResult(verdict, "; ".join(map(str, found)), findings=tuple(found))
+        return CheckResult(Verdict.VALID, data={"statement": "; ".join(statements)})
+
+
+def _describe(limit: PerformanceLimit, bound: str, value: float, assessment: _Assessment) -> str:
+    scope = limit.operation or "all operations"
+    if limit.phase is not RunPhase.ALL:
+        scope += f" {limit.phase} faults"
+    allowed = f"{value:g}/s" if bound == "min_throughput" else format_duration(int(value))
+    return f"{scope}: {assessment.observation} (limit: {allowed})"
+
+
+def _make_finding(
+    limit: PerformanceLimit, bound: str, assessment: _Assessment, message: str
+) -> Finding:
+    code = _BREACH_CODES[bound]
+    remedy = ""
+    if assessment.verdict is Verdict.UNKNOWN:
+        code = FindingCode.LIMIT_NOT_MEASURED
+        remedy = assessment.remedy or f"{_PHASE_REMEDIES[limit.phase]}, or increase the `rate`."
+    return code.finding(
+        message,
+        remedy=remedy,
+        operation=limit.operation,
+        phase=limit.phase.value,
+        bound=bound,
+        **(assessment.details or {}),
+    )
+
+
+class _MeasuredRun:
+    """Compares one run with single bounds."""
+
+    def __init__(
+        self,
+        history: History,
+        requests: PhasedRequests,
+        placement: ClientPlacement,
+        analysis_class: type[RecoveryAnalysis],
+    ) -> None:
+        self._history = history
+        self._requests = requests
+        self._placement = placement
+        self._analysis_class = analysis_class
+
+    def assess(self, limit: PerformanceLimit, bound: str, value: float) -> _Assessment:
+        """Compare the run with the key `bound` of a limit."""
+        sent = list(_select_sent(self._history.calls, limit.operation))
+        if not sent:
+            return _Assessment(Verdict.UNKNOWN, "no request was sent")
+        if not any(call.completion and is_answer(call.completion) for call in sent):
+            return _Assessment(Verdict.INVALID, "no request was served in the whole run")
+        if not self._requests.measure_duration(limit.phase):
+            return _Assessment(Verdict.UNKNOWN, "the run has no such phase")
+        if bound == "min_throughput":
+            return self._assess_throughput(limit, value)
+        if bound == "max_outage":
+            return self._assess_outages(limit, int(value))
+        return self._assess_latency(limit, _PERCENTILES[bound], int(value))
+
+    def _assess_latency(self, limit: PerformanceLimit, percent: int, allowed: Nanos) -> _Assessment:
+        sample = self._requests.select(limit.phase, limit.operation)
+        requests = sample.requests
+        name = "the highest latency" if percent == 100 else f"p{percent}"
+        latency = find_percentile(sorted(sample.latencies), requests, percent)
+        details = {"latency_ns": latency, "limit_ns": allowed, "requests": requests}
+        if latency is not None:
+            verdict = Verdict.VALID if latency <= allowed else Verdict.INVALID
+            return _Assessment(verdict, f"{name} was {format_duration(latency)}", details)
+
+        # A small sample shows a breach if filling it up with fast requests would not prevent that.
+        size = max(requests, MIN_REQUESTS[percent])
+        slow = sum(1 for served in sample.latencies if served > allowed)
+        unserved = requests - len(sample.latencies)
+        if slow + unserved > size - ceil(size * percent / 100):
+            observation = (
+                f"{name} was too high, with {slow:,} slow and {unserved:,} unserved of "
+                f"{pluralize(requests, 'request')}"
+            )
+            return _Assessment(Verdict.INVALID, observation, details)
+        observation = f"{name} needs {pluralize(size, 'request')}, but got {requests}"
+        return _Assessment(Verdict.UNKNOWN, observation, details)
+
+    def _assess_throughput(self, limit: PerformanceLimit, required: float) -> _Assessment:
+        sample = self._requests.select(limit.phase, limit.operation)
+        duration = self._requests.measure_duration(limit.phase)
+        if max(sample.successes, required * duration / SECOND) < MIN_SUCCESSES:
+            observation = f"{format_duration(duration)} is too short to measure this throughput"
+            return _Assessment(Verdict.UNKNOWN, observation)
+        throughput = sample.successes * SECOND / duration
+        verdict = Verdict.VALID if throughput >= required else Verdict.INVALID
+        details = {"throughput": throughput, "limit": required}
+        return _Assessment(verdict, f"the throughput was {throughput:,.1f}/s", details)
+
+    def _assess_outages(self, limit: PerformanceLimit, allowed: Nanos) -> _Assessment:
+        faults = find_fault_intervals(self._history)
+        calls = self._calls_showing_availability
+        clip = partial(self._clip_to_phase, limit.phase)
+        scope, longest = find_longest_outage(self._history, faults, calls, limit.operation, clip)
+        if longest.length > allowed:
+            observation = f"an outage lasted {describe_outage(scope, longest, faults)}"
+            details = {"time_ns": longest.start, "duration_ns": longest.length, "limit_ns": allowed}
+            return _Assessment(Verdict.INVALID, observation, details)
+        if not self._requests.select(limit.phase, limit.operation).requests:
+            return _Assessment(Verdict.UNKNOWN, "no request was sent")
+
+        selected = list(_select_sent(calls, limit.operation))
+        started = self._requests.periods[0].start
+        scope, series = find_longest_failure_series(selected, started, clip=clip)
+        if series.length > allowed:
+            return _Assessment(
+                Verdict.UNKNOWN,
+                describe_sparse_failures(scope, series),
+                {"time_ns": series.start, "duration_ns": series.length},
+                "`max_outage` needs several requests a second. Increase the plan's `rate` and "
+                "`concurrency`, or the operation's `weight`.",
+            )
+        observation = f"the longest outage was {format_duration(longest.length)}"
+        return _Assessment(Verdict.VALID, observation)
+
+    @cached_property
+    def _calls_showing_availability(self) -> list[Call]:
+        """The calls, except those that failed at one node while another one served."""
+        calls = self._history.calls
+        analysis = self._analysis_class(calls, self._history, self._placement, MIN_RECOVERY_TIME)
+        return [call for call in calls if call.invoke.index not in analysis.served_elsewhere]
+
+    def _clip_to_phase(self, phase: RunPhase, outage: Outage) -> Outage:
+        """Return the part of an outage that counts for a phase. It may have the length 0."""
+        if phase is RunPhase.ALL:
+            return outage
+        longest = Outage(0, 0)
+        for period in self._requests.list_periods(phase):
+            is_last = period is self._requests.periods[-1]  # The time limit ends no outage.
+            end = outage.end if is_last else min(outage.end, period.end)
+            part = Outage(max(outage.start, period.start), end)
+            if outage.start < period.end and part.length > longest.length:
+                longest = part
+        if phase is RunPhase.DURING and longest.length:
+            return outage
+        return longest
+
+
+def _select_sent(calls: Sequence[Call], operation: str | None) -> Iterator[Call]:
+    for call in calls:
+        if operation in (call.invoke.f, None) and was_sent(call.last_op):
+            yield call

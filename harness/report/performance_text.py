@@ -1,0 +1,165 @@
+"""Format a run's latency and throughput for its summary and its page."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from weaklink.harness.analysis.operation_counts import OperationCounts
+from weaklink.harness.analysis.performance import (
+    MIN_REQUESTS,
+    OperationFigures,
+    PhaseFigures,
+    RunPerformance,
+    ThroughputBasis,
+)
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
+from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.report.evidence import MAX_BRIEF_OPERATIONS
+
+BASIS_LABELS = {
+    ThroughputBasis.MEASURED: "live",
+    ThroughputBasis.BUSY_CONTROLLER: "live, limited by the controller's CPU",
+    ThroughputBasis.BUSY_MACHINE: "live, limited by the machine's CPUs",
+    ThroughputBasis.SERVICE_TIMES: "simulated, with the plan's service times",
+    ThroughputBasis.UNLIMITED_CAPACITY: "simulated, with unlimited capacity",
+}
+_TOO_FEW = "-"
+_UNSERVED = "inf"
+_LONG_STARTUP = 2 * SECOND  # A summary mentions a longer one.
+
+
+class PhaseTable(NamedTuple):
+    """One phase in the table of a run's page, with the cells of each operation."""
+
+    title: str
+    remark: str
+    rows: Sequence[Sequence[str]]
+
+
+class PerformanceTable(NamedTuple):
+    """The table of a run's page."""
+
+    columns: Sequence[str]
+    phases: Sequence[PhaseTable]
+    caption: str
+
+
+def summarize_performance(
+    performance: RunPerformance, counts: Mapping[str, OperationCounts]
+) -> list[str]:
+    """Return aligned lines with a row for each operation, and a column for each phase.
+
+    `counts` has the outcomes of the whole run. Many operations are added up in one row.
+    """
+    phases = _name_phases(performance)
+    rows = [["p50/p99, throughput", *phases]]
+    if len(counts) > MAX_BRIEF_OPERATIONS:
+        label = _label_row(f"{len(counts)} types", list(counts.values()))
+        rows.append([label, *(_format_cell(phase.total) for phase in phases.values())])
+    else:
+        for name, count in counts.items():
+            figures = [phase.operations.get(name, OperationFigures()) for phase in phases.values()]
+            rows.append([_label_row(name, [count]), *map(_format_cell, figures)])
+
+    remarks = []
+    if performance.requested_rate:
+        rates = ", ".join(_round(phase.total.request_rate) + "/s" for phase in phases.values())
+        remarks.append(f"sent {rates} of {_round(performance.requested_rate)}/s requested")
+    if performance.startup_ns > _LONG_STARTUP:
+        remarks.append(f"nothing served in the first {format_duration(performance.startup_ns)}")
+    remarks.append(BASIS_LABELS[performance.basis])
+
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return [*lines, "; ".join(remarks)]
+
+
+def tabulate_performance(performance: RunPerformance) -> PerformanceTable:
+    """Return all figures of each phase and operation."""
+    tables = []
+    for title, phase in _name_phases(performance).items():
+        remark = format_duration(phase.duration_ns)
+        if messages := phase.messages:
+            remark += (
+                f"; {_round(messages.per_operation)} messages per successful operation, "
+                f"{_round(messages.busiest_per_operation)} of them from the busiest replica, "
+                f"{messages.busiest_node}"
+            )
+        rows = [_list_cells(name, figures) for name, figures in phase.operations.items()]
+        if len(rows) > 1:
+            rows.append(_list_cells("all", phase.total))
+        tables.append(PhaseTable(title, remark, rows))
+
+    caption = f"The run was {BASIS_LABELS[performance.basis]}. "
+    if performance.requested_rate:
+        caption += f"The plan asks for {_round(performance.requested_rate)} requests a second. "
+    caption += (
+        f"The start-up ({format_duration(performance.startup_ns)}) and the final reads are left "
+        f'out. A percentile is "{_TOO_FEW}" if it has too few requests, and "{_UNSERVED}" if it '
+        "falls on one that was not served."
+    )
+    outcomes = ("ok", "rejected", "failed", "timeouts", "unknown")
+    latencies = ("p50 (ms)", "p95 (ms)", "p99 (ms)", "max (ms)")
+    return PerformanceTable((*latencies, "ok/s", "sent/s", *outcomes), tables, caption)
+
+
+def _name_phases(performance: RunPerformance) -> dict[str, PhaseFigures]:
+    """Return the phases other than `ALL`, by their titles."""
+    has_faults = not performance.phases.keys() <= {RunPhase.BEFORE, RunPhase.ALL}
+    return {
+        f"{phase} faults" if has_faults else "without faults": figures
+        for phase, figures in performance.phases.items()
+        if phase is not RunPhase.ALL
+    }
+
+
+def _label_row(name: str, counts: Sequence[OperationCounts]) -> str:
+    ok = sum(count.ok for count in counts)
+    total = ok + sum(count.failed + count.unknown for count in counts)
+    share = f"{ok:,}" if ok == total else f"{ok:,} of {total:,}"
+    return f"{sanitize_line(name)}: {share} ok"
+
+
+def _format_cell(figures: OperationFigures) -> str:
+    """Format an operation's latency, throughput and unserved requests in one phase.
+
+    >>> _format_cell(OperationFigures(ok=97, timeouts=3, throughput=9.7, p50_ns=1_830_000))
+    '1.8/inf ms, 9.7/s, 3 timeouts'
+    """
+    if not (figures.requests or figures.throughput):
+        return "none sent"
+    median = _format_percentile(figures, 50, figures.p50_ns)
+    tail = _format_percentile(figures, 99, figures.p99_ns)
+    parts = [f"{median}/{tail} ms", f"{_round(figures.throughput)}/s"]
+    if figures.timeouts:
+        parts.append(pluralize(figures.timeouts, "timeout"))
+    if errors := figures.failed + figures.unknown:
+        parts.append(pluralize(errors, "error"))
+    return ", ".join(parts)
+
+
+def _list_cells(name: str, figures: OperationFigures) -> list[str]:
+    counts = (figures.ok, figures.rejected, figures.failed, figures.timeouts, figures.unknown)
+    return [
+        sanitize_line(name),
+        _format_percentile(figures, 50, figures.p50_ns),
+        _format_percentile(figures, 95, figures.p95_ns),
+        _format_percentile(figures, 99, figures.p99_ns),
+        _format_percentile(figures, 100, figures.max_ns),
+        _round(figures.throughput),
+        _round(figures.request_rate),
+        *(f"{count:,}" for count in counts),
+    ]
+
+
+def _format_percentile(figures: OperationFigures, percent: int, latency: Nanos | None) -> str:
+    if latency is not None:
+        return _round(latency / MS)
+    return _TOO_FEW if figures.requests < MIN_REQUESTS[percent] else _UNSERVED
+
+
+def _round(value: float) -> str:
+    """Format a number as an integer, or with two significant digits if it is below 10."""
+    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"

@@ -1,0 +1,188 @@
+"""The figures of whole runs agree with an oracle, and with what the protocols predict."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+import weaklink
+from tests.support.oracles.performance import PerformanceOracle
+from tests.support.seeds import Seeds
+from weaklink.harness.analysis.performance import ThroughputBasis
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.cli.summary import format_checks
+from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import recheck_run
+from weaklink.harness.runner.checking.run_performance import find_basis
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.search.random_plans import generate_plan
+from weaklink.harness.search.shrink import shrink_saved_run
+from weaklink.harness.store.run_result import RunResult
+
+PLAN = {"system": "craq", "workload": "register", "time_limit": "3s", "recovery_time": "1s"}
+SLOW = {"fault": "slow", "targets": "n2", "delay": "150ms", "clients": False, "at": "1500ms"}
+DELAY_MS = 30
+# The system, the slow replica, and how often the median read and write are delayed.
+PREDICTIONS = [
+    ("craq", "n2", 0, 2),  # A write enters and leaves the middle. Clean reads are local.
+    ("craq", "tail", 0, 1),  # The tail answers the client itself.
+    ("raft", "follower", 0, 0),  # The other two nodes are a majority.
+    ("raft", "leader", 4, 4),  # Most clients use a follower: forward, append, ack, reply.
+    ("zookeeper", "follower", 0, 0),
+    ("zookeeper", "leader", 0, 4),  # The same for writes, but reads are local.
+]
+
+
+def run(**keys: Any) -> RunResult:
+    return run_plan(load_plan(PLAN | keys))
+
+
+def generate_faults(rng: Random) -> list[dict[str, Any]]:
+    """Return a pause that causes timeouts, a fault that overlaps it, and one at any time."""
+    pause_at = rng.randrange(1_000, 3_000)
+    faults = [
+        ({"fault": "pause", "targets": "all"}, pause_at, 3_000),
+        ({"fault": "partition", "targets": "n1"}, pause_at + rng.randrange(-900, 2_900), 1_000),
+        (SLOW, rng.choice([0, rng.randrange(8_000)]), rng.randrange(10, 3_000)),
+    ]
+    return [fault | {"at": f"{at}ms", "duration": f"{length}ms"} for fault, at, length in faults]
+
+
+def test_saved_figures_agree_with_the_saved_history(seeds: Seeds, tmp_path: Path) -> None:
+    for seed in seeds(3):
+        keys = {
+            "system": ("craq", "raft", {"name": "zookeeper", "read_mode": "sync"})[seed % 3],
+            "workload": "cas-register",
+            "nemesis": generate_faults(Random(seed)),
+            "time_limit": "9s",
+            "seed": seed,
+        }
+        directory = weaklink.run(PLAN | keys, results_dir=tmp_path).directory
+        assert directory is not None
+        oracle = PerformanceOracle((directory / "history.jsonl").read_text(), 9 * SECOND)
+        saved = json.loads((directory / "results.json").read_text())
+        phases = saved["evidence"]["performance"]["phases"]
+
+        assert phases["during"]["total"]["timeouts"]
+        assert set(phases) == set(filter(oracle.measure_duration, RunPhase))
+        for name, phase in phases.items():
+            assert phase["duration_ns"] == oracle.measure_duration(name)
+            for f in ("read", "write", "cas", None):
+                figures = phase["operations"][f] if f else phase["total"]
+                assert figures == oracle.compute_figures(name, f)
+
+
+@pytest.mark.parametrize("driver", ["sim", pytest.param("live", marks=pytest.mark.real)])
+@pytest.mark.parametrize(("system", "target", "read_delays", "write_delays"), PREDICTIONS)
+def test_slow_replica_costs_what_the_protocol_predicts(
+    driver: str, system: str, target: str, read_delays: int, write_delays: int
+) -> None:
+    seconds = 2 if driver == "sim" else 4
+    result = run(
+        system=system,
+        driver=driver,
+        workload={"name": "load", "keys": 50, "read_ratio": 0.5},
+        nemesis=[SLOW | {"targets": target, "delay": f"{DELAY_MS}ms", "at": f"{seconds}s"}],
+        nodes=5 if target == "follower" else 3,
+        time_limit=f"{2 * seconds}s",
+        concurrency=15,
+        rate=50,
+    )
+    performance = result.evidence.performance
+    for f, delays in (("read", read_delays), ("write", write_delays)):
+        before = performance.phases[RunPhase.BEFORE].operations[f]
+        during = performance.phases[RunPhase.DURING].operations[f]
+        predicted = delays * DELAY_MS * MS
+        assert during.p50_ns and during.p50_ns >= predicted
+        # Load can only add latency, so the upper bound needs a machine with time to spare.
+        if performance.basis in (ThroughputBasis.UNLIMITED_CAPACITY, ThroughputBasis.MEASURED):
+            tolerance = MS if driver == "sim" else DELAY_MS * MS // 2
+            assert before.p50_ns and during.p50_ns <= before.p50_ns + predicted + tolerance
+
+
+def test_breach_is_shown_saved_and_shrunk_without_changing_the_load(tmp_path: Path) -> None:
+    harmless = SLOW | {"targets": "n1", "delay": "1ms", "at": "1s", "duration": "100ms"}
+    limit = {"operation": "write", "phase": "during", "p50": "50ms"}
+    plan = PLAN | {"nemesis": [harmless, SLOW], "limits": limit, "rate": 40}
+    result = weaklink.run(plan, results_dir=tmp_path)
+    assert result.signature.endswith(
+        'limits: latency-too-high(bound="p50", operation="write", phase="during")'
+    )
+    assert any("302/- ms" in line for line in format_checks(result.results, result.evidence))
+    assert result.directory is not None
+    assert '<td class="number">302</td>' in (result.directory / "report.html").read_text()
+    rechecked = recheck_run(result.directory)
+    assert rechecked.outcomes["limits"].has_code("latency-too-high")
+    assert rechecked.performance == result.evidence.performance
+
+    shrink_saved_run(result.directory, 600 * SECOND, tmp_path)
+    shrunk = load_plan(result.directory / "shrunk.yaml")
+    assert len(shrunk.nemesis) == 1
+    assert (shrunk.rate, shrunk.ops, shrunk.time_limit) == (40, None, 3 * SECOND)
+
+
+@pytest.mark.quick
+def test_reads_continue_while_writes_wait_for_a_new_head() -> None:
+    result = run(
+        nodes=2,
+        workload={"name": "register", "keys": 20, "read_ratio": 0.8},
+        nemesis=[{"fault": "kill", "targets": "head", "at": "1s"}],
+        concurrency=40,
+        limits=[{"operation": f, "max_outage": "300ms"} for f in ("read", "write")],
+    )
+    (finding,) = result.results["limits"].findings
+    assert (finding.code, finding.identity["operation"]) == ("outage-too-long", "write")
+
+
+def test_busy_chain_sends_two_messages_per_node_and_has_unlimited_capacity() -> None:
+    workload = {"name": "load", "read_ratio": 0}
+    result = run(workload=workload, rate="unlimited", concurrency=1, time_limit="1500ms")
+    messages = result.evidence.performance.phases[RunPhase.ALL].messages
+    assert messages is not None and messages.busiest_node in ("n2", "n3")
+    assert 6 <= messages.per_operation < 7 and 2 <= messages.busiest_per_operation < 2.2
+    assert NoteCode.UNLIMITED_CAPACITY in [note.code for note in result.notes]
+
+
+def test_modeled_capacity_bounds_the_throughput_and_needs_no_warning() -> None:
+    result = run(rate="unlimited", service_times={"request": "20ms"}, limits={"min_throughput": 50})
+    assert result.exit_code == EXIT_OK and not result.notes
+    assert result.evidence.performance.phases[RunPhase.ALL].total.throughput <= 150
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("limit", "location"),
+    [
+        ({"operation": "wirte", "p99": "1s"}, "operation"),
+        ({"phase": "durin", "p99": "1s"}, "phase"),
+        ({"p99": 10}, "p99"),
+        ({"min_throughput": 101}, "min_throughput"),
+        ({"operation": "write"}, ""),
+    ],
+)
+def test_mistake_in_a_limit_is_located(limit: dict[str, Any], location: str) -> None:
+    with pytest.raises(PlanError, match=rf"limits\W1\W*{location}:"):
+        load_plan(PLAN | {"limits": [{"p50": "1s"}, limit]})
+
+
+@pytest.mark.quick
+def test_generated_plans_have_no_limits() -> None:
+    base = load_plan(PLAN | {"limits": {"p50": "1s"}, "expect": {"limits": "valid"}})
+    generated = generate_plan([base], 0)
+    assert not generated.limits and not generated.expect
+
+
+@pytest.mark.quick
+def test_live_run_names_what_limited_it() -> None:
+    plan = load_plan(PLAN | {"driver": "live"})
+    assert find_basis(plan, {"controller_cpu": 0.5, "machine_cpu": 0.5}) == "measured"
+    assert find_basis(plan, {"controller_cpu": 0.95, "machine_cpu": 0.5}) == "busy-controller"
+    assert find_basis(plan, {"controller_cpu": 0.5, "machine_cpu": 0.95}) == "busy-machine"
