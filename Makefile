@@ -16,7 +16,8 @@ export PYTHONDONTWRITEBYTECODE :=
 .PHONY: demo test test-slow real check coverage docs reference bench night claims format constraints clean
 
 demo: .venv/ready
-	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live
+	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live --record
+	@echo "Watch a write travel down the chain: $(BIN)/weaklink report --open demo-craq"
 
 test: .venv/ready-dev
 	@echo "starting the quick tests ..."

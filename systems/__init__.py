@@ -24,6 +24,8 @@ REGISTRY: dict[str, str] = {
     "craq": "weaklink.systems.craq.system:Craq",
     "maelstrom": "weaklink.systems.maelstrom.system:MaelstromSystem",
 }
+# Those of them that consist of Weaklink's own state machines, and start no program of the user.
+STATE_MACHINE_SYSTEMS = frozenset({"toy", "raft", "zookeeper", "craq"})
 
 # Third-party systems (docs/reference/databases.md). They run as programs, and few can be simulated.
 EXTERNAL_SYSTEMS: dict[str, str] = {

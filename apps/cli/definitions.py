@@ -330,12 +330,12 @@ def accept(
 @click.option(
     "--at", default="0s", metavar="TIME", help="Time at which --debug stops, such as 9.1s."
 )
-def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
+def replay(run: str, results_dir: Path | None, record: bool, debug: str, at: str) -> int:
     """Use --debug to examine a simulated Python program at any moment of the run."""
     from weaklink.harness.cli.commands.run import replay_run
     from weaklink.harness.runner.reproduction.replay import prepare_replay
 
-    setup = prepare_replay(run, results_dir)
+    setup = prepare_replay(run, results_dir, record=record)
     if debug:
         from weaklink.apps.cli.replay import add_breakpoint
 

@@ -42,7 +42,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, WATCH, Op, info
+from weaklink.harness.history.op import CLIENT_DIED, INVOKE, WATCH, Op, info
 
 RECIPE_TIMER = "recipe"  # The inner client's timers keep their names.
 
@@ -247,7 +247,7 @@ class RecipeClient:
             return [effect for batch in batches for effect in batch]
         if isinstance(step, CrashClient):
             self._crashed = True
-            return self._complete(info(self._op, "client died"))
+            return self._complete(info(self._op, CLIENT_DIED))
         if isinstance(step, PauseClient):
             self._paused_inputs = deque()
             return self._set_wake_timer(step.duration, now, now + step.duration)

@@ -29,6 +29,7 @@ STUB_CALL_F = "stub-call"  # The `f` of events that record a request to a stub s
 TRACE_F = "trace"  # The `f` of a smoke run's events whose value is a line of the trace.
 SMOKE_RESULT_F = "smoke-result"  # Its value is a property's name, verdict, message and remedy.
 EVENT_LIMIT_F = "event-limit"  # The `f` of the event that records reaching `max_events`.
+CLIENT_DIED = "client died"  # The error of an operation during which a workload crashed its client.
 NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
 ProcessId = int | str

@@ -64,7 +64,7 @@ from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     has_invariant_violation,
 )
-from weaklink.harness.store.file_ownership import check_failure_report_files
+from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
 from weaklink.harness.store.node_logs import LogLine, read_all_logs
 from weaklink.harness.store.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.store.replay_result import ReplayResult
@@ -326,6 +326,18 @@ def _load_report(run_dir: Path) -> FailureReport:
     fields = safe_read_json(path, dict[str, object])
     sections = {name: fields.get(name) for name in FAILURE_SECTIONS}
     return replace(safe_read_json(path, FailureReport), sections=sections)
+
+
+def find_shrunk_run(run_dir: Path) -> Path | None:
+    """Return the directory of the run to which this one was shrunk, if it still exists."""
+    try:
+        summary = safe_read_json(run_dir / SHRINK_SUMMARY_FILE, ShrinkSummary)
+    except UserError:
+        return None
+    if summary.original_run != run_dir.name or not RUN_DIRECTORY_NAME.fullmatch(summary.shrunk_run):
+        return None
+    shrunk_dir = run_dir.with_name(summary.shrunk_run)
+    return shrunk_dir if shrunk_dir.is_dir() and not shrunk_dir.is_symlink() else None
 
 
 def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:

@@ -33,3 +33,12 @@ def format_code_block(text: str, language: str = "") -> str:
     """Format text as a Markdown code block, with a fence that the text cannot close."""
     fence = "`" * max([3, *(len(run) + 1 for run in re.findall("`+", text))])
     return f"{fence}{language}\n{strip_control_chars(text).rstrip()}\n{fence}"
+
+
+def remove_backticks(text: str) -> str:
+    """Remove the backticks that mark code in a message, for use as a heading.
+
+    >>> remove_backticks("no `cas` was served")
+    'no cas was served'
+    """
+    return re.sub(r"`([^`]+)`", r"\1", text)

@@ -19,6 +19,17 @@ from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
 
+class RecordingHint(Struct, frozen=True):
+    """A command that records a run's messages, and the words that introduce it on the page.
+
+    If it `accepts_time`, the option `--at` selects the part of the run to record.
+    """
+
+    text: str
+    command: str
+    accepts_time: bool = False
+
+
 class ReportedRun(Struct, frozen=True):
     """A run that has just ended, or a saved run that has been checked again.
 
@@ -37,6 +48,7 @@ class ReportedRun(Struct, frozen=True):
         replay: Whether the failure reproduced, if the run was replayed.
         changed_settings: How each built-in database differed from a stock server.
         performance: The latency and throughput.
+        recording_hint: How to get the messages that the page lacks, if that is possible.
     """
 
     directory: Path
@@ -53,6 +65,7 @@ class ReportedRun(Struct, frozen=True):
     replay: ReplayResult | None = None
     changed_settings: Sequence[DatabaseSettings] = ()
     performance: RunPerformance = RunPerformance()
+    recording_hint: RecordingHint | None = None
 
     @property
     def ranked_results(self) -> dict[str, CheckResult]:

@@ -49,7 +49,7 @@ def run_with_overrides(
     `on_verdict` are as in `RunOptions`.
     """
     plan = as_plan(runnable)
-    reports_all = plan.test_count == 1 or overrides.plot
+    reports_all = plan.test_count == 1 or overrides.plot or overrides.record
     return run_catching_errors(
         runnable,
         RunOptions(
@@ -57,6 +57,7 @@ def run_with_overrides(
             command=command or format_repro_command(plan, overrides),
             retention=Retention.ALL if reports_all else Retention.HISTORIES,
             plot=overrides.plot,
+            record=overrides.record,
             is_single_run=plan.test_count == 1 and not plan.cell,
             on_status=on_status,
             on_verdict=on_verdict,

@@ -58,6 +58,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         results_dir: The results directory. None saves nothing.
         retention: Which runs to save there.
         plot: Whether every report has the timeline, latency and rate plots.
+        record: Whether a report has messages and states even if there is no violation.
         is_single_run: Whether the user asked for this one run, and is likely to read its report.
         findings_only: Whether each check ends as soon as its findings, which determine the
             signature, are final. Other consistency levels and partial linearizations are omitted.
@@ -80,6 +81,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     results_dir: Path | None = None
     retention: Retention = Retention.ALL
     plot: bool = False
+    record: bool = False
     is_single_run: bool = False
     findings_only: bool = False
     known_failures: Collection[str] = ()

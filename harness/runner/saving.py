@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -15,21 +14,19 @@ from weaklink.checker.base.budget import LimitExceeded, default_budget, run_with
 from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
-from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, save_history
+from weaklink.harness.runner.driving import FinishedRun, save_history
 from weaklink.harness.runner.plans import plan_info
+from weaklink.harness.runner.reproduction.recording_hint import find_recording_hint
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.job_status import stamp_run
+from weaklink.harness.store.recording_focus import choose_watched_focus
 from weaklink.harness.store.run_directory import (
     RunDirectory,
     create_run_directory,
@@ -107,7 +104,9 @@ class RunSaver:
         result = replace(result, directory=run_dir.path)
         if self._needs_report(result):
             self.save_provisional(result)
-            recording_notes = _save_recording(run_dir.path, run, check_results, result)
+            recording_notes = _save_recording(
+                run_dir.path, run, check_results, result, is_requested=self._options.record
+            )
             plot = _should_plot(self._plan, self._options, result)
             report_notes = _render_report(run_dir.path, run, check_results, result, plot=plot)
             result = _with_notes(result, *recording_notes, *report_notes)
@@ -164,43 +163,36 @@ def _with_notes(outcome: RunResult, *notes: RunNote) -> RunResult:
 
 
 def _save_recording(
-    run_dir: Path, run: FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
+    run_dir: Path,
+    run: FinishedRun,
+    results: Mapping[str, CheckResult],
+    outcome: RunResult,
+    *,
+    is_requested: bool,
 ) -> list[RunNote]:
-    """Save the steps around a run's violations, and return notes about any problem with that."""
+    """Save a recording if there is a violation or a request, and return notes about problems."""
+    requested = choose_watched_focus(run.history) if is_requested else None
     config = run.test.driver_config
     if config.capture_directory:
         from weaklink.harness.runner.reproduction.live_recording import record_live_run
 
         return record_live_run(
-            run_dir, run.history, results, outcome.results, config=config, secrets=run.secrets
+            run_dir,
+            run.history,
+            results,
+            outcome.results,
+            config=config,
+            secrets=run.secrets,
+            requested=requested,
         )
+    if run.test.capabilities.runs_processes and is_requested:
+        message = "nothing was recorded: --record needs a bundled system or your own state machines"
+        return [RunNote(NoteCode.TRACE_FAILED, message)]
     if run.test.capabilities.runs_processes or (outcome.replay and outcome.replay.differs):
         return []
     from weaklink.harness.runner.reproduction.sim_recording import record_simulated_run
 
-    return record_simulated_run(
-        run_dir,
-        run.history,
-        results,
-        outcome.results,
-        first_run=run.driver_result,
-        secrets=run.secrets,
-        prepare_replay=partial(_prepare_replay, run),
-    )
-
-
-@contextmanager
-def _prepare_replay(run: FinishedRun) -> Iterator[tuple[DriverConfig, Interpreter, list[Op]]]:
-    """Build a test again. Yield its configuration, its interpreter and its growing history."""
-    test = build_test(run.plan, run.test.driver_config.hook)
-    recorder = OpRecorder(None, test.online_checker, run.secrets or None)
-    try:
-        interpreter = test.build_interpreter(recorder, None)
-        with redacting(run.secrets.redact):
-            yield test.driver_config, interpreter, recorder.ops
-    finally:
-        if test.online_checker:
-            test.online_checker.close()
+    return record_simulated_run(run_dir, run, results, outcome.results, requested)
 
 
 def _render_report(
@@ -229,6 +221,7 @@ def _render_report(
             replay=outcome.replay,
             changed_settings=outcome.changed_settings,
             performance=outcome.evidence.performance,
+            recording_hint=find_recording_hint(run_dir, run.plan, run.test.driver.kind),
         )
         plot_command = "" if plot else format_report_command(run_dir)
         write = partial(report.write_report, reported, plot_command=plot_command)

@@ -1,4 +1,4 @@
-"""The recording of a run: the messages, steps and states of its nodes around the anomalies.
+"""The recording of a run: the messages, steps and states of its nodes in some intervals.
 
 A step is one call of a node's or client's state machine. The run's page draws the recording, which
 is saved as recording.json. All text in it is redacted and ready for display, but untrusted. Times
@@ -138,6 +138,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
         notes: Sentences about what is missing, such as "n2's recording ends at 3.2 s."
         stops: The `(time, node)` at which a node exited, or its states ceased to be recorded.
         divergence: Where two replicas first differed, if a replay has shown that.
+        watched_op: In a run without a violation, the invocation around which it was recorded.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -148,6 +149,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
     notes: tuple[str, ...] = ()
     stops: tuple[tuple[Nanos, NodeId], ...] = ()
     divergence: ReplicaDivergence | None = None
+    watched_op: int | None = None
 
     def __post_init__(self) -> None:
         """Raise ValueError if a step refers to a message that does not exist."""

@@ -177,12 +177,13 @@ class _RecordingBuilder:
         notes = list(raw.notes)
         if omitted := len(set(milestones) - kept):
             notes.append(
-                f"The recording omits {pluralize(omitted, 'step')} far from the failure in which a "
+                f"The recording omits {pluralize(omitted, 'distant step')} in which a "
                 "node started, or reported its role or the members."
             )
         return Recording(
             nodes=tuple(raw.nodes),
             windows=tuple(windows),
+            watched_op=self._focus.watched_op,
             steps=tuple(self._describe_step(index, inputs.get(index)) for index in new_indices),
             messages=tuple(self._describe_message(message, new_indices) for message in messages),
             states=tuple(_select_states(raw.states, windows, new_indices)),

@@ -9,10 +9,14 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.durations import HOUR, MS, US, Nanos
+from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.client.served import is_served
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import OK, Op
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
 MAX_ANOMALIES = 12
@@ -20,19 +24,29 @@ MAX_KEYS = 6
 MAX_LOOKAHEAD = 200 * MS  # How much is recorded after the first anomaly.
 MAX_MARGIN = 10 * MS  # How much is recorded on either side of an operation.
 
+# These losses of service last until the clients stop.
+_PERMANENT_OUTAGES = (
+    FindingCode.SERVICE_STOPPED,
+    FindingCode.NODE_STOPPED_SERVING,
+    FindingCode.KEY_UNAVAILABLE,
+    FindingCode.SUCCESS_RATE_COLLAPSED,
+)
+
 TimeWindow = tuple[Nanos, Nanos]  # Includes both ends.
 
 
 class RecordingFocus(Struct, frozen=True):
-    """The parts of a run that explain its failure or its anomalies.
+    """The parts of a run that explain its failure or its anomalies, or that a user watches.
 
     Attributes:
-        time: When the first failure or anomaly became visible.
+        time: When the first failure or anomaly became visible, or the watched operation began.
         calls: The operations of its counterexample: the violating one, then the latest first.
         observations: The other events of that counterexample, such as watch notifications.
         other_intervals: When the operations and events of further anomalies took place.
         keys: The workload keys of the anomalies, starting with those of the first.
         origin: When the nodes' states first went wrong, if a replay has shown that.
+        stuck_times: The result of `find_stuck_time` for each liveness failure.
+        watched_op: In a run without a violation, the invocation on which the page opens.
     """
 
     time: Nanos
@@ -41,6 +55,8 @@ class RecordingFocus(Struct, frozen=True):
     other_intervals: tuple[TimeWindow, ...] = ()
     keys: tuple[Any, ...] = ()
     origin: Nanos | None = None
+    stuck_times: tuple[Nanos, ...] = ()
+    watched_op: int | None = None
 
     def fit_windows(
         self, fits: Callable[[list[TimeWindow]], bool], max_lookback: Nanos = HOUR
@@ -65,6 +81,9 @@ class RecordingFocus(Struct, frozen=True):
         windows = [(self.time - lookback, self.time + lookahead)]
         if self.origin is not None:
             windows.append((self.origin - lookback // 2, self.origin + lookback // 20))
+        for time in self.stuck_times:
+            margin = min(lookback // 20, MAX_MARGIN)
+            windows.append((time - lookback // 2, time + margin))
         for call in self.calls:
             windows += _cover_ends((call.invoke.time, call.last_op.time), lookback)
         for op in self.observations:
@@ -103,7 +122,6 @@ def choose_focus(
         for call in _find_calls(anomaly, history):
             keys.extend(_list_keys(call.invoke))
             intervals.append((call.invoke.time, call.last_op.time))
-    distinct_keys = tuple(dict.fromkeys(key for key in keys if isinstance(key, int | str)))
 
     first = invalid[0]
     calls = _find_calls(first.anomalies[0], history) if first.anomalies else ()
@@ -116,7 +134,74 @@ def choose_focus(
         duration = first.findings[0].details.get("duration_ns") if first.findings else None
         if isinstance(duration, int):
             intervals.append((time, time + duration))  # This covers the end of an outage.
-    return RecordingFocus(time, calls, observations, tuple(intervals), distinct_keys[:MAX_KEYS])
+    stuck_times = tuple(_list_stuck_times(invalid, history))
+    return RecordingFocus(
+        time, calls, observations, tuple(intervals), _select_keys(keys), stuck_times=stuck_times
+    )
+
+
+def choose_watched_focus(history: History, at: Nanos | None = None) -> RecordingFocus:
+    """Choose what to record of a run without a violation: the time around one operation.
+
+    That is the operation invoked nearest to the time `at`, or by default an ordinary write.
+    """
+    if not history.calls:
+        return RecordingFocus(at or 0)
+    if at is None:
+        watched = _find_ordinary_write(history).invoke
+    else:
+        watched = min(history.calls, key=lambda call: abs(call.invoke.time - at)).invoke
+    nearest = sorted(history.calls, key=lambda call: abs(call.invoke.index - watched.index))
+    keys = _select_keys(key for call in nearest for key in _list_keys(call.invoke))
+    return RecordingFocus(watched.time, keys=keys, watched_op=watched.index)
+
+
+def _find_ordinary_write(history: History) -> Call:
+    """Return the last successful write before the first fault, or the most similar operation.
+
+    It shows the protocol's normal path, and the time around it also covers the fault's effect.
+    """
+    calls = [call for call in history.calls if call.outcome == OK] or history.calls
+    calls = [call for call in calls if not is_read(call.invoke)] or calls
+    calls = [call for call in calls if call.invoke.f == "write"] or calls
+    # Operations that began before the first result may have waited for the cluster to start.
+    started = min(call.last_op.time for call in calls)
+    calls = [call for call in calls if call.invoke.time > started] or calls
+
+    fault_times = [event.invoked_at for event in nemesis_events(history)]
+    if not fault_times:
+        return calls[len(calls) // 2]
+    deadline = min(fault_times) - MAX_MARGIN  # Acknowledgments can follow the result.
+    earlier = [call for call in calls if call.last_op.time < deadline]
+    return earlier[-1] if earlier else calls[0]
+
+
+def find_stuck_time(finding: Finding, history: History) -> Nanos | None:
+    """Return a time at which a liveness failure was established, or None for other findings.
+
+    The finding's own time is when the wait began, and a correct system looks the same then.
+    """
+    if finding.code in _PERMANENT_OUTAGES:
+        unserved = (call for call in reversed(history.calls) if not is_served(call.last_op))
+        return next((call.invoke.time for call in unserved), history.end_time)
+    match finding.details:
+        case {"time_ns": int(start), "duration_ns": int(duration), "limit_ns": int(limit)}:
+            if finding.code in (FindingCode.CLUSTER_STALLED, FindingCode.MEMBER_NOT_BACK):
+                return start + duration
+            return start + min(limit, duration)  # The others end when the system has recovered.
+    return None
+
+
+def _list_stuck_times(results: Sequence[CheckResult], history: History) -> Iterator[Nanos]:
+    for result in results:
+        time = find_stuck_time(result.findings[0], history) if result.findings else None
+        if time is not None:
+            yield time
+
+
+def _select_keys(keys: Iterable[Any]) -> tuple[Any, ...]:
+    distinct = dict.fromkeys(key for key in keys if isinstance(key, int | str))
+    return tuple(distinct)[:MAX_KEYS]
 
 
 def merge_windows(windows: Iterable[TimeWindow]) -> list[TimeWindow]:

@@ -353,8 +353,13 @@ def load_run(run_dir: Path) -> StoredRun:
             code=ErrorCode.RESULTS_UNREADABLE,
         )
     results = load_results(run_dir)
-    plan = read_plan(run_dir / PLAN_FILE, environ=UnexpandedEnviron())
+    plan = load_saved_plan(run_dir)
     return StoredRun(plan, load_history(run_dir, load_node_states(run_dir)), results)
+
+
+def load_saved_plan(run_dir: Path) -> Plan:
+    """Load a run's plan without expanding its variables. Raise UserError if it cannot be read."""
+    return read_plan(run_dir / PLAN_FILE, environ=UnexpandedEnviron())
 
 
 def load_history(run_dir: Path, node_states: Mapping[NodeId, NodeState]) -> History:

@@ -20,7 +20,12 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.runner.checking.recheck import RecheckedRun, recheck_run, rewrite_report
+from weaklink.harness.runner.checking.recheck import (
+    RecheckedRun,
+    can_add_recording,
+    recheck_run,
+    rewrite_report,
+)
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_info import system_name
 from weaklink.harness.runner.publishing.reports import write_index
@@ -30,12 +35,15 @@ from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.run_evidence import RunEvidence
 
 
-def regenerate_report(name: str, results_dir: Path = Path("results")) -> int:
+def regenerate_report(
+    name: str, results_dir: Path = Path("results"), at: Nanos | None = None
+) -> int:
     """Render the report and plots of a saved run again, even if the run was interrupted.
 
     Args:
         name: A run directory, the name of a plan, or "latest".
         results_dir: Where to look for the run.
+        at: The time around which to record the messages; see `rewrite_report`.
 
     Returns:
         0, regardless of the verdicts.
@@ -44,20 +52,26 @@ def regenerate_report(name: str, results_dir: Path = Path("results")) -> int:
         UserError: If there is no such run, or its report cannot be written.
     """
     run_dir = plan_loader.find_run_directory(name, results_dir)
-    _render_run(run_dir)
+    _render_run(run_dir, at)
     _update_index(run_dir)
     echo(str(run_dir / "report.html"))
     return EXIT_OK
 
 
-def open_report(name: str, results_dir: Path) -> int:
+def open_report(name: str, results_dir: Path, at: Nanos | None = None) -> int:
     """Open the report of a saved run in a browser, after rendering it if it is incomplete.
 
-    The arguments, the result and the errors are those of `regenerate_report`.
+    If the run was shrunk, open the shrunk run instead. The arguments, the result and the errors
+    are those of `regenerate_report`.
     """
+    from weaklink.harness.report.failure_report import find_shrunk_run
+
     run_dir = plan_loader.find_run_directory(name, results_dir)
-    if not _has_complete_report(run_dir):
-        _render_run(run_dir)
+    if shrunk_dir := find_shrunk_run(run_dir):
+        echo("Opening the shrunk run. Its page links to the original.", err=True)
+        run_dir = shrunk_dir
+    if at is not None or not _has_complete_report(run_dir) or can_add_recording(run_dir):
+        _render_run(run_dir, at)
     _update_index(run_dir)
     address = (run_dir.resolve() / "report.html").as_uri()
     echo(address)
@@ -65,8 +79,8 @@ def open_report(name: str, results_dir: Path) -> int:
     return EXIT_OK
 
 
-def _render_run(run_dir: Path) -> None:
-    for note in rewrite_report(run_dir):
+def _render_run(run_dir: Path, at: Nanos | None) -> None:
+    for note in rewrite_report(run_dir, at):
         echo(f"Note: {note}")
 
 

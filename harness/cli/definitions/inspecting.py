@@ -221,14 +221,26 @@ def check(
     is_flag=True,
     help="Open the report in a browser. It is rendered only if it is incomplete or outdated.",
 )
+@click.option(
+    "--at",
+    metavar="TIME",
+    help="Show the messages around this time of a simulated run without a violation, such as 12s. "
+    "Default: around the first fault.",
+)
 @results_dir_option
-def report(run: str, open_: bool, results_dir: Path) -> int:
-    """Open or regenerate the HTML report of a saved run."""
+def report(run: str, open_: bool, at: str | None, results_dir: Path) -> int:
+    """Open or regenerate the HTML report of a saved run.
+
+    A simulated run of a bundled system is replayed to add its messages. If a failure was shrunk,
+    --open shows the shrunk run.
+    """
+    from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands import report as commands
 
+    time = None if at is None else parse_duration_option("--at", at)
     if open_:
-        return commands.open_report(run, results_dir)
-    return commands.regenerate_report(run, results_dir)
+        return commands.open_report(run, results_dir, time)
+    return commands.regenerate_report(run, results_dir, time)
 
 
 @define_command(

@@ -27,6 +27,12 @@ from weaklink.harness.cli.definitions.shared import (
 from weaklink.harness.cli.help_format import argument
 from weaklink.harness.cli.reported_command import ReportedCommand
 
+_record_option = click.option(
+    "--record",
+    is_flag=True,
+    help="Show the nodes' messages and states in the report. Default: only around a violation.",
+)
+
 
 @define_command(
     "weaklink run demo-craq",
@@ -58,6 +64,7 @@ from weaklink.harness.cli.reported_command import ReportedCommand
     is_flag=True,
     help="Plot every run. Default: with --test-count, only runs with an anomaly.",
 )
+@_record_option
 @click.option(
     "--smoke",
     is_flag=True,
@@ -81,6 +88,7 @@ def run(
     dask_scheduler: str,
     results_dir: Path,
     plot: bool,
+    record: bool,
     smoke: bool,
     json: bool,
     junit_xml: Path | None,
@@ -103,6 +111,7 @@ def run(
         results_dir,
         hosts,
         plot=plot,
+        record=record,
         accept_gaps=accept_gap,
         matrix=matrix,
     )
@@ -115,6 +124,7 @@ def run(
             "--shard": shard,
             "--dask-scheduler": dask_scheduler,
             "--plot": plot,
+            "--record": record,
             "--junit-xml": junit_xml,
         }
         for flag, value in unused.items():
@@ -158,7 +168,8 @@ def demo(name: str, results_dir: Path) -> int:
     help="Directory for the new run. Default: the results directory that contains the "
     "original run, or else `results`.",
 )
-def replay(run: str, results_dir: Path | None) -> int:
+@_record_option
+def replay(run: str, results_dir: Path | None, record: bool) -> int:
     """Repeat a saved run with the same plan and seed.
 
     A simulated run is deterministic, so its replay must produce the same history.
@@ -166,7 +177,7 @@ def replay(run: str, results_dir: Path | None) -> int:
     from weaklink.harness.cli.commands import run as commands
     from weaklink.harness.runner.reproduction.replay import prepare_replay
 
-    return commands.replay_run(prepare_replay(run, results_dir))
+    return commands.replay_run(prepare_replay(run, results_dir, record=record))
 
 
 @define_command("weaklink shell raft --nodes 5", "weaklink shell zookeeper --listen")

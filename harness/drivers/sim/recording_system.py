@@ -58,7 +58,7 @@ class ReplayScope(Struct, frozen=True):
         windows: The disjoint, ordered intervals in which every step is recorded.
         compared: A part of `windows` in which a replica is dumped after each of its steps.
         keys: The argument of `describe_state`.
-        end: When the first run ended.
+        end: When the replay stops, which is no later than the end of the first run.
     """
 
     windows: Sequence[TimeWindow]

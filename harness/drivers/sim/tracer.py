@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult, InterpreterPort
 from weaklink.harness.drivers.sim.divergence import (
@@ -44,6 +44,7 @@ from weaklink.harness.store.step_selection import (
 )
 
 TRACED_EVENTS = 8_000  # Roughly how many events around the violations are traced.
+WATCHED_EVENTS = 4_000  # The same for a run without a violation, for whose page the user waits.
 STATE_SAMPLES = 200  # How often the replicas' states are sampled in the search for a divergence.
 COMPARED_EVENTS = 2_000  # Roughly how many events before a differing sample are compared singly.
 
@@ -82,7 +83,7 @@ def replay_with_trace(
     samples: Sequence[StateSample],
     formatter: ValueFormatter,
 ) -> Recording | None:
-    """Replay a run to its end, and record the steps around its violations.
+    """Replay a run, and record the steps around its violations or its watched operation.
 
     Args:
         config: The configuration of the first run.
@@ -137,15 +138,19 @@ def _choose_scope(
     start = -config.driver_options(SimOptions).warmup
     end: Nanos = first_run.metrics["simulated_end"]
     event_time: Nanos = (end - start) // max(first_run.metrics["events"], 1) + 1
+    max_events = TRACED_EVENTS if focus.watched_op is None else WATCHED_EVENTS
 
     def fits(windows: list[TimeWindow]) -> bool:
         clipped = intersect_windows(windows, [(start, end)])
-        return sum(last - first for first, last in clipped) <= TRACED_EVENTS * event_time
+        return sum(last - first for first, last in clipped) <= max_events * event_time
 
     compared = []
     if focus.origin is not None:
         compared.append((focus.origin - COMPARED_EVENTS * event_time, focus.origin))
     windows = merge_windows([*focus.fit_windows(fits, end - start), *compared])
+    if focus.watched_op is not None and not first_run.violation:
+        _, window_end = windows[-1]
+        end = min(end, window_end + SECOND)  # Wait only for the messages in flight.
     return ReplayScope(intersect_windows(windows, [(start, end)]), compared, focus.keys, end)
 
 

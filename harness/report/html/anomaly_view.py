@@ -14,7 +14,7 @@ from weaklink.harness.contracts.checker import (
     format_log_excerpts,
 )
 from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
-from weaklink.harness.history.history import Call
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.html.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.dependency_graph import (
     DEFAULT_EDGE_STYLE,
@@ -22,6 +22,7 @@ from weaklink.harness.report.plots.dependency_graph import (
     find_shortest_cycle,
 )
 from weaklink.harness.report.plots.swimlanes import get_return_time, select_counterexample_ops
+from weaklink.harness.store.recording_focus import find_stuck_time
 
 MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.
 
@@ -55,6 +56,7 @@ class PageAnomaly(Struct, frozen=True):
     Attributes:
         time: When it became visible.
         duration: How long it lasted from then, if it is an outage, or 0.
+        stuck_at: For a liveness failure, a later time at which the system was stuck.
         node: The node that the failure names, or "".
         violating_op: The invocation index of the operation that is wrong, if there is one.
         ops: The invocation indices of the counterexample.
@@ -65,6 +67,7 @@ class PageAnomaly(Struct, frozen=True):
     title: str
     time: Nanos
     duration: Nanos = 0
+    stuck_at: Nanos | None = None
     node: str = ""
     violating_op: int | None = None
     ops: tuple[int, ...] = ()
@@ -152,14 +155,14 @@ def build_anomaly_view(
 
 
 def build_failure_view(
-    title: str, result: CheckResult, end: Nanos, remedy: str = ""
+    title: str, result: CheckResult, history: History, remedy: str = ""
 ) -> AnomalyView:
     """Describe a result that has no counterexample, such as a crash or an outage.
 
     Args:
         title: Its heading.
         result: The check's result.
-        end: The end of the history, at which a failure without a recorded time is shown.
+        history: The run's history, at whose end a failure without a recorded time is shown.
         remedy: What the user can do about it.
     """
     details = result.findings[0].details if result.findings else {}
@@ -171,8 +174,9 @@ def build_failure_view(
         node = result.log_excerpts[0].node
     anomaly = PageAnomaly(
         title=sanitize_line(title),
-        time=time if isinstance(time, int) else end,
+        time=time if isinstance(time, int) else history.end_time,
         duration=duration if isinstance(duration, int) else 0,
+        stuck_at=find_stuck_time(result.findings[0], history) if result.findings else None,
         node=sanitize_line(node) if isinstance(node, str) else "",
     )
     lines = [result.message or title, *format_log_excerpts(result.log_excerpts, result.message)]

@@ -6,7 +6,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from weaklink.harness.history.formatting import format_time, strip_control_chars
-from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
+from weaklink.harness.report.markdown import (
+    escape_markdown,
+    format_code_block,
+    format_inline_code,
+    remove_backticks,
+)
 from weaklink.harness.report.verdict_text import format_metric, tabulate_records
 
 if TYPE_CHECKING:
@@ -34,6 +39,7 @@ def create_jinja_env(*more_directories: Path) -> Environment:
         finalize=lambda value: strip_control_chars(value) if type(value) is str else value,
     )
     env.filters["figure"] = format_metric
+    env.filters["heading"] = remove_backticks
     env.filters["grid"] = tabulate_records
     return env
 

@@ -1,7 +1,7 @@
 """Select the events that a run's page embeds. viewer/types.js describes them for the script.
 
 Times are nanoseconds since the start of the run. If a run has too many events of one kind, the page
-gets those nearest to its anomalies, or else to its faults, and a note that says so.
+gets those nearest to its anomalies, its recording or else its faults, and a note that says so.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from weaklink.harness.history.formatting import (
     truncate_end,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import WATCH, Op
+from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
 from weaklink.harness.report.html.anomaly_view import PageAnomaly
 from weaklink.harness.report.html.node_periods import (
     NodePeriod,
@@ -127,11 +127,19 @@ class PageData(Struct, frozen=True):
 class _EventLimiter:
     """Keeps the events nearest to some times, and collects a note about each omission."""
 
-    def __init__(self, anomalies: Sequence[PageAnomaly], faults: Sequence[FaultInterval]) -> None:
+    def __init__(
+        self,
+        anomalies: Sequence[PageAnomaly],
+        faults: Sequence[FaultInterval],
+        watched: Call | None,
+    ) -> None:
         self.notes: list[str] = []
         if anomalies:
-            self._times = sorted(anomaly.time for anomaly in anomalies)
+            self._times = sorted(_list_anomaly_times(anomalies))
             self._subject = "the anomalies"
+        elif watched:
+            self._times = [watched.invoke.time]
+            self._subject = "the recorded messages"
         elif faults:
             self._times = sorted(fault.start for fault in faults)
             self._subject = "the start of a fault"
@@ -177,7 +185,9 @@ def build_page_data(
         records: The nodes' logs and the recording of their messages.
         findings: The findings of all checks, which include the crashes of nodes.
     """
-    limiter = _EventLimiter(anomalies, faults)
+    watched_op = records.recording.watched_op
+    watched = None if watched_op is None else calls.get(watched_op)
+    limiter = _EventLimiter(anomalies, faults, watched)
     end = _find_end(history, anomalies, records)
     observations = [op for op in history.ops if op.process == WATCH]
     role_reports = [op for op in observations if op.f == "role" and isinstance(op.node, str)]
@@ -220,9 +230,16 @@ def encode_page_data(data: PageData) -> str:
     return msgspec.json.encode(data).decode().replace("<", "\\u003c")
 
 
+def _list_anomaly_times(anomalies: Sequence[PageAnomaly]) -> Iterator[Nanos]:
+    for anomaly in anomalies:
+        yield anomaly.time
+        if anomaly.stuck_at is not None:
+            yield anomaly.stuck_at
+
+
 def _find_end(history: History, anomalies: Sequence[PageAnomaly], records: NodeRecords) -> Nanos:
     """Return a time just after the last event, which need not be in the history."""
-    times = [max(history.times, default=0), *(anomaly.time for anomaly in anomalies)]
+    times = [max(history.times, default=0), *_list_anomaly_times(anomalies)]
     times += [step.time for step in records.recording.steps[-1:]]
     times += [lines[-1].time for lines in records.logs.values() if lines]
     return max(times) + 1
@@ -235,11 +252,15 @@ def _get_call_span(call: Call) -> tuple[Nanos, Nanos]:
 def _list_nodes(
     role_reports: Sequence[Op], faults: Sequence[FaultInterval], records: NodeRecords
 ) -> list[str]:
-    """Return the nodes about which anything is known, in display order."""
-    names = {*records.logs, *(str(op.node) for op in role_reports)}
+    """Return the nodes about which anything is known: n1, n2 and so on, and then the others."""
+    names = {*records.recording.nodes, *records.logs, *(str(op.node) for op in role_reports)}
     names.update(node for fault in faults for node in fault.nodes)
-    others = sorted(names, key=lambda node: (get_service_name(node), len(node), node))
-    return list(dict.fromkeys([*records.recording.nodes, *others]))
+
+    def get_position(node: str) -> tuple[bool, str, int, str]:
+        service = get_service_name(node)
+        return service != "n", service, len(node), node
+
+    return sorted(names, key=get_position)
 
 
 def _select_log_lines(
@@ -323,7 +344,13 @@ def _find_op_gaps(calls: Sequence[Call], shown: set[int]) -> list[tuple[Nanos, N
 
 
 def _mark_client_events(observations: Sequence[Op], calls: Sequence[Call]) -> Iterator[PageMark]:
-    """Yield a mark for each watch notification and change of a session."""
+    """Yield a mark for each watch notification, change of a session, and crash of a client."""
+    for call in calls:
+        op = call.last_op
+        if op.error == CLIENT_DIED:
+            yield PageMark(
+                op.time, sanitize_line(f"process {op.process}"), "crashes", is_fault=True
+            )
     if events := list_observations(observations):
         for mark in build_marks(events, calls):
             text = f"{mark.kind}: {mark.text}"

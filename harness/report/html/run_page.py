@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from markupsafe import Markup
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult, Verdict
@@ -33,6 +34,7 @@ from weaklink.harness.report.html.anomaly_view import (
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.html.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.html.page_data import build_page_data, encode_page_data
+from weaklink.harness.report.markdown import remove_backticks
 from weaklink.harness.report.performance_text import tabulate_performance
 from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
 from weaklink.harness.report.plots.swimlanes import (
@@ -127,6 +129,7 @@ def write_run_page(
         "omitted_faults": max(len(fault_events) - MAX_FAULTS, 0),
         "recovery_times": describe_recovery_times(outcomes),
         "plot_command": plot_command,
+        "recording_hint": run.recording_hint,
         "notes": list(map(sanitize_line, notes)),
         "files": _list_run_files(run.directory),
     }
@@ -217,7 +220,7 @@ def _build_views(
                 remaining -= 1
         elif name in failures or (is_invalid and name in outcomes):
             title = describe_outcome(name, outcomes[name])
-            views.append(build_failure_view(title, result, history.end_time, outcomes[name].remedy))
+            views.append(build_failure_view(title, result, history, outcomes[name].remedy))
     return views
 
 
@@ -232,7 +235,9 @@ def _write_page(
     plots: Sequence[tuple[str, Path]],
     run: Mapping[str, Any] | None,
 ) -> None:
-    page_anomalies = [view.anomaly for view in views]
+    page_anomalies = [
+        replace(view.anomaly, title=remove_backticks(view.anomaly.title)) for view in views
+    ]
     findings = [finding for result in results.values() for finding in result.findings]
     faults = list_fault_bands(history)
     data = build_page_data(history, calls, faults, page_anomalies, records, findings)
@@ -246,6 +251,7 @@ def _write_page(
         views=views,
         further_anomalies=anomalies[MAX_PLOTS:],
         omissions=data.notes,
+        has_recording=(directory / RECORDING_FILE).exists(),
         plots=[(title, quote(path.relative_to(directory).as_posix())) for title, path in plots],
         run=run,
     )

@@ -82,7 +82,7 @@ def plot_timeline(
         for row, lane in enumerate(lane_ids)
     }
     labeled_lanes = lane_ids if lane_height == _LANE_HEIGHT else lane_ids[::2]
-    chart.draw_y_axis([(y_by_lane[lane], f"client {lane}") for lane in labeled_lanes], grid=False)
+    chart.draw_y_axis([(y_by_lane[lane], f"process {lane}") for lane in labeled_lanes], grid=False)
     y_by_process = {
         call.invoke.process: y_by_lane[lane] for call, lane in zip(shown_calls, lanes, strict=True)
     }

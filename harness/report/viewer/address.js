@@ -8,17 +8,22 @@
 function getDefaultSettings(run, number) {
   const anomaly = run.data.anomalies.at(number - 1);
   const select = chooseFirstEventId(run, number - 1);
-  const showsWholeRun = !anomaly?.ops.length && !select.startsWith("step-");
+  const follow = anomaly ? -1 : findWatchedOp(run);
+  const opensOnSteps =
+    select.startsWith("step-") || follow >= 0 || isStuckStateRecorded(run, anomaly);
+  const showsWholeRun = !anomaly?.ops.length && !opensOnSteps;
   return {
     anomaly: number,
     tab: findAll("[data-tab]")[0].dataset.tab ?? "",
     panel: anomaly ? "proof" : "events",
     select,
+    follow,
     search: "",
     node: "",
     order: 0,
     allMessages: false,
     allOps: showsWholeRun,
+    allNodes: false,
     toScale: showsWholeRun,
   };
 }
@@ -42,6 +47,7 @@ function parseAddress(run, hash) {
     Object.assign(settings, { [name]: byType[typeof fallback] });
   }
   if (!run.findEvent(settings.select)) settings.select = defaults.select;
+  if (!run.recordedOps.has(settings.follow)) settings.follow = -1;
   if (!getElement(`tab-${settings.tab}`)) settings.tab = defaults.tab;
   if (!["events", "logs"].includes(settings.panel)) settings.panel = defaults.panel;
   if (!run.nodes.has(settings.node)) settings.node = "";

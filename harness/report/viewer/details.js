@@ -177,6 +177,15 @@ function showOperation(container, { run, linearization }, op) {
     addHtml(list, "dt", name, "soft");
     addHtml(list, "dd", value);
   }
+  if (run.steps.length && !run.isRecorded(op.start, op.end)) {
+    const extent = run.recordedOps.has(op.index) ? "only partly" : "not";
+    const line = addHtml(container, "p", `Its messages were ${extent} recorded.`);
+    const [command] = findAll("#record-command");
+    if (command && !run.recordedOps.has(op.index)) {
+      line.append(" To add them, run ");
+      addHtml(line, "code", `${command.textContent} --at ${(op.start / 1e9).toFixed(6)}s`);
+    }
+  }
   const reply = run.getInput(run.steps.findIndex((step) => step.completed?.includes(op.index)));
   if (reply?.sending_step !== undefined) {
     addEventLink(

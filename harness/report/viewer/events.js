@@ -55,7 +55,9 @@ function listEvents(run) {
 
   anomalies.forEach((anomaly, index) => {
     if (anomaly.violating_op === null) {
-      events.push(makeEvent("failure", index, anomaly.time, anomaly.node, anomaly.title));
+      events.push(
+        makeEvent("failure", index, anomaly.stuck_at ?? anomaly.time, anomaly.node, anomaly.title),
+      );
     }
   });
   return events.sort((a, b) => a.time - b.time);

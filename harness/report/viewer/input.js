@@ -24,6 +24,9 @@ function handleControls(viewer) {
     reset: () => viewer.openAnomaly(0),
     "previous-anomaly": () => viewer.openAnomaly(-1),
     "next-anomaly": () => viewer.openAnomaly(1),
+    "previous-op": () => viewer.followNeighbor(-1),
+    "next-op": () => viewer.followNeighbor(1),
+    unfollow: () => viewer.stopFollowing(),
     search: () => getElement("search").focus(),
     copy: copyCommand,
   };
@@ -35,7 +38,7 @@ function handleControls(viewer) {
     const { settings } = viewer.scene;
     const select = op ? `op-${op}` : event;
     if (action) actions[action]();
-    if (select && viewer.run.findEvent(select)) viewer.update({ select });
+    if (select) viewer.choose(select);
     if (tab) viewer.update({ tab });
     if (panel) viewer.update({ panel });
     if (toggle) viewer.update({ [toggle]: !settings[/** @type {keyof Settings} */ (toggle)] });

@@ -3,7 +3,7 @@
 const AXIS_HEIGHT = 18;
 const FAULT_ROW_HEIGHT = 18;
 const IDLE_NODE_HEIGHT = 23;
-const OTHER_CLIENTS = "other clients";
+const OTHER_CLIENTS = "other processes";
 const MODEL_LANE = "order's state";
 
 /**
@@ -39,6 +39,51 @@ function listProcesses(ops) {
 }
 
 /**
+ * @param {Run} run
+ * @param {Set<number>} messages
+ * @param {RunEvent[]} events
+ */
+function findActiveLanes(run, messages, events) {
+  const active = new Set([...messages].flatMap((index) => run.getEndpoints(index)));
+  for (const event of events) {
+    if (event.kind === "step" || event.kind === "mark") active.add(event.lane);
+  }
+  return active;
+}
+
+/** @param {string} node */
+function getNodeKind(node) {
+  return node.replace(/\d+$/, "");
+}
+
+/**
+ * Return whether a node is of the kind that the page lists first, and not a manager, for example.
+ *
+ * @param {Run} run
+ * @param {string} node
+ */
+function isReplica(run, node) {
+  return run.nodes.has(node) && getNodeKind(node) === getNodeKind(run.data.nodes[0]);
+}
+
+/**
+ * Return the nodes to fold: those without events, and without a fault at the selected time.
+ *
+ * Replicas are never folded, because one that took no part is often the cause of an anomaly.
+ *
+ * @param {Run} run
+ * @param {Set<string>} activeLanes
+ * @param {RunEvent} selected
+ */
+function findIdleNodes(run, activeLanes, selected) {
+  const idle = run.data.nodes.filter((node) => {
+    if (isReplica(run, node) || activeLanes.has(node) || node === selected.lane) return false;
+    return !run.findPeriod(node, selected.time)?.faults.length;
+  });
+  return idle.length > 1 ? idle : [];
+}
+
+/**
  * Give each node and process a lane. Nodes with messages share the height that is left over.
  *
  * @param {Scene} scene
@@ -46,7 +91,7 @@ function listProcesses(ops) {
  * @param {number} preferredHeight
  */
 function layOutLanes(
-  { run, settings, linearization, mainOps, messages, events },
+  { run, settings, linearization, mainOps, messages, events, activeLanes: active, foldedNodes },
   top,
   preferredHeight,
 ) {
@@ -58,10 +103,6 @@ function layOutLanes(
     a.name.localeCompare(b.name, "en", { numeric: true }),
   );
   const known = new Set(["", ...main, ...run.nodes, ...others.map((process) => process.name)]);
-  const active = new Set([...messages].flatMap((index) => run.getEndpoints(index)));
-  for (const event of events) {
-    if (event.kind === "step" || event.kind === "mark") active.add(event.lane);
-  }
   const hasOtherClients = [...active, ...events.map((event) => event.lane)].some(
     (name) => !known.has(name),
   );
@@ -81,13 +122,16 @@ function layOutLanes(
   for (const name of main) addLane([name], "process", linearization ? 44 : 34, 24);
   if (hasOtherClients) addLane([OTHER_CLIENTS], "other", 16, 8);
   const activeCount = run.data.nodes.filter((name) => active.has(name)).length;
-  const idleHeight = (run.nodes.size - activeCount) * IDLE_NODE_HEIGHT;
-  const leftOver = preferredHeight - bottom - idleHeight - otherRows.length * 16 - 2;
+  const idleHeight = (run.nodes.size - foldedNodes.size - activeCount) * IDLE_NODE_HEIGHT;
+  const foldedHeight = foldedNodes.size ? IDLE_NODE_HEIGHT : 0;
+  const leftOver = preferredHeight - bottom - idleHeight - foldedHeight - otherRows.length * 16 - 2;
   const activeHeight = clamp(Math.floor(leftOver / activeCount), 29, messages.size ? 90 : 40);
   for (const name of run.nodes) {
+    if (foldedNodes.has(name)) continue;
     const height = active.has(name) ? activeHeight : IDLE_NODE_HEIGHT;
     addLane([name], "node", height, height - 16);
   }
+  if (foldedNodes.size) addLane([...foldedNodes], "folded", foldedHeight, 12);
   for (const row of otherRows) {
     addLane(
       row.map((process) => process.name),

@@ -8,7 +8,8 @@
 function drawMessages(drawing) {
   const { scene, view } = drawing;
   const { run, selectedMessages } = scene;
-  if (scene.settings.allMessages) drawUnrecordedIntervals(drawing);
+  const isWatching = !scene.anomaly && run.steps.length > 0;
+  if (scene.settings.allMessages || scene.followed || isWatching) drawUnrecordedIntervals(drawing);
   const visible = [...scene.messages].filter((index) => {
     const { sent, received } = run.messages[index];
     return sent <= view[1] && (received ?? sent) >= view[0];

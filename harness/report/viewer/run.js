@@ -10,6 +10,8 @@ class Run {
   stateChanges = new Map();
   /** @type {Map<string, Operation[]>} The operations of each client in the recording. */
   clientOps = new Map();
+  /** @type {Set<number>} The operations whose invocation or completion is a recorded step. */
+  recordedOps = new Set();
 
   /** @param {PageData} data */
   constructor(data) {
@@ -28,8 +30,16 @@ class Run {
       if (step.message !== undefined) this.receivingSteps.set(step.message, index);
       for (const opIndex of [step.invoked ?? -1, ...(step.completed ?? [])]) {
         const op = this.ops.get(opIndex);
-        if (op) addToGroup(this.clientOps, step.node, op);
+        if (!op) continue;
+        addToGroup(this.clientOps, step.node, op);
+        this.recordedOps.add(opIndex);
       }
+    });
+    this.messages.forEach((message, index) => {
+      // A reason such as "c4 was disconnected" must use the name that the client's lane has.
+      if (!message.reason?.startsWith(`${message.target} `)) return;
+      const [, receiver] = this.getEndpoints(index);
+      message.reason = receiver + message.reason.slice(message.target.length);
     });
     for (const state of data.recording.states ?? []) this.addState(state);
     this.events = listEvents(this);

@@ -56,11 +56,46 @@ function findRelatedEvents(run, anomaly) {
   if (first?.kind === "step") {
     for (const index of run.findFieldOrigins(first.lane, first).values()) steps.add(index);
   }
+  if (anomaly?.stuck_at && isStuckStateRecorded(run, anomaly)) {
+    for (const index of findLatestMessages(run, anomaly.time, anomaly.stuck_at)) {
+      messages.add(index);
+      const step = run.receivingSteps.get(index);
+      if (step !== undefined) steps.add(step);
+    }
+  }
   run.steps.forEach((step, index) => {
     if (step.rank && anomaly === run.data.anomalies[0]) steps.add(index);
     if (steps.has(index) && step.message !== undefined) messages.add(step.message);
   });
   return { steps, messages };
+}
+
+/**
+ * @param {Run} run
+ * @param {Anomaly | undefined} anomaly
+ */
+function isStuckStateRecorded(run, anomaly) {
+  const time = anomaly?.stuck_at ?? null;
+  return time !== null && run.isRecorded(time, time);
+}
+
+/**
+ * Return the last message of each type on each link between replicas. A stuck system repeats them.
+ *
+ * @param {Run} run
+ * @param {number} start
+ * @param {number} end
+ */
+function findLatestMessages(run, start, end) {
+  /** @type {Map<string, number>} */
+  const latest = new Map();
+  run.messages.forEach(({ source, target, type, sent }, index) => {
+    if (sent < start || sent > end || !run.isRecorded(sent, end)) return;
+    if (isReplica(run, source) && isReplica(run, target)) {
+      latest.set(`${source} ${target} ${type}`, index);
+    }
+  });
+  return latest.values();
 }
 
 /**
@@ -102,6 +137,7 @@ function listEventMessages(run, event) {
  */
 function chooseFirstEventId(run, anomalyIndex) {
   const anomaly = run.data.anomalies[anomalyIndex];
+  if (!anomaly && findWatchedOp(run) >= 0) return `op-${findWatchedOp(run)}`;
   if (!anomaly) return run.data.faults.length ? "fault-0" : "time-0";
   const culprit = run.steps.findIndex((step) => step.rank === 1 && run.nodes.has(step.node));
   if (anomalyIndex === 0 && run.steps[culprit]?.time <= anomaly.time) return `step-${culprit}`;
@@ -120,16 +156,22 @@ function buildScene(run, settings) {
   const anomaly = run.data.anomalies.at(settings.anomaly - 1);
   const linearization = anomaly?.linearizations[settings.order - 1];
   const selected = /** @type {RunEvent} */ (run.findEvent(settings.select));
+  const followed = run.ops.get(settings.follow);
   const mainOps = new Set(anomaly?.ops);
+  if (followed) mainOps.add(followed.index);
   for (const step of linearization?.steps ?? []) mainOps.add(step.op);
   for (const [op] of linearization?.illegal_next_ops.slice(0, 1) ?? []) mainOps.add(op);
   if (selected.kind === "op" && !settings.allOps) mainOps.add(selected.index);
 
+  const related = followed ? followOperation(run, followed) : findRelatedEvents(run, anomaly);
   const showsAll = settings.allMessages || !run.steps.length;
   const { steps, messages } = showsAll
     ? { steps: new Set(run.steps.keys()), messages: new Set(run.messages.keys()) }
-    : findRelatedEvents(run, anomaly);
-  const selectedMessages = new Set(listEventMessages(run, selected));
+    : related;
+  const isFollowedSelected = selected.id === `op-${settings.follow}`;
+  const selectedMessages = new Set(
+    isFollowedSelected ? related.messages : listEventMessages(run, selected),
+  );
   const processes = new Set(listOps(run, mainOps).map((op) => op.process));
 
   /** @param {RunEvent} event */
@@ -152,6 +194,13 @@ function buildScene(run, settings) {
           processes.has(event.lane) ||
           Boolean(anomaly?.observations.includes(run.data.marks[event.index].index ?? -1))
         );
+      case "failure":
+        return (
+          run.data.anomalies[event.index] === anomaly ||
+          run.data.anomalies[event.index].stuck_at === null
+        );
+      case "role":
+        return !followed || (followed.start <= event.time && event.time <= followed.end);
       default:
         return event.kind !== "log";
     }
@@ -165,36 +214,52 @@ function buildScene(run, settings) {
     const { sent, received } = run.messages[index];
     times.push(sent, received ?? sent);
   }
+  const activeLanes = findActiveLanes(run, messages, events);
+  const canFold = messages.size > 0 && !settings.allNodes;
+  const foldedNodes = new Set(canFold ? findIdleNodes(run, activeLanes, selected) : []);
   const scale = new TimeScale(settings.toScale ? [] : times, run.data.end);
   return {
     run,
     settings,
     anomaly,
     linearization,
+    followed,
     selected,
     mainOps,
     steps,
     messages,
     selectedMessages,
     events,
+    activeLanes,
+    foldedNodes,
     scale,
   };
 }
 
 /**
- * Return a view of the counterexample, or else of the events before the selected one.
+ * Return a view of the followed operation, of the counterexample, or else of the events before the selected one.
  *
  * @param {Scene} scene
  * @returns {Span}
  */
-function chooseView({ run, settings, selected, mainOps, scale }) {
+function chooseView({ run, settings, followed, selected, mainOps, scale }) {
+  /** @param {number[]} times */
+  function fit(times) {
+    /** @type {Span} */
+    const span = [Math.min(...times), Math.max(...times)];
+    const width = Math.max(scale.measure(span) * 1.14, settings.toScale ? 0 : MIN_WIDTH);
+    return scale.placeView(scale.getTimeAt(span, 0.5), width, 0.47);
+  }
+
+  if (followed) {
+    const stepTimes = [...followOperation(run, followed).steps].map(
+      (index) => run.steps[index].time,
+    );
+    return fit([followed.start, followed.end, ...stepTimes]);
+  }
   if (settings.toScale && !mainOps.size) return [0, run.data.end];
   if (!settings.toScale && (!mainOps.size || settings.allMessages || settings.allOps)) {
     return scale.placeView(selected.time, COMFORTABLE_WIDTH, 0.75);
   }
-  const times = [selected.time, ...listOps(run, mainOps).flatMap((op) => [op.start, op.end])];
-  /** @type {Span} */
-  const span = [Math.min(...times), Math.max(...times)];
-  const width = Math.max(scale.measure(span) * 1.14, settings.toScale ? 0 : MIN_WIDTH);
-  return scale.placeView(scale.getTimeAt(span, 0.5), width, 0.47);
+  return fit([selected.time, ...listOps(run, mainOps).flatMap((op) => [op.start, op.end])]);
 }

@@ -12,9 +12,7 @@ function showStates(container, scene) {
   container.replaceChildren();
   /** @type {Map<string, string[]>} */
   const kinds = new Map();
-  /** @param {string} node */
-  const getKind = (node) => node.replace(/\d+$/, "");
-  for (const node of scene.run.nodes) addToGroup(kinds, getKind(node), node);
+  for (const node of scene.run.nodes) addToGroup(kinds, getNodeKind(node), node);
   for (const peers of kinds.values()) {
     const columns = Math.ceil(peers.length / Math.ceil(peers.length / MAX_STATE_COLUMNS));
     const peerFields = peers.map((node) => describeNode(scene, node));

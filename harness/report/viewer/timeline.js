@@ -1,6 +1,8 @@
 // Draw the timeline, with its axis, faults and nodes.
 
 const MAX_DRAWN_EVENTS = 1500;
+const STOPPED_CONDITIONS = ["down", "paused", "crashed"];
+const NODE_CONDITIONS = [...STOPPED_CONDITIONS, "stopping", "starting"];
 const ROLE_HUES = [210, 130, 40, 275, 180, 75, 315, 240, 20];
 
 /**
@@ -144,6 +146,11 @@ function drawFaults(drawing, rows) {
 /** @param {Drawing} drawing */
 function drawLaneNames({ scene, shapes, labels, lanes, left, right }) {
   for (const lane of new Set(lanes.values())) {
+    if (lane.kind === "folded") {
+      const text = `Not involved: ${[...scene.foldedNodes].join(", ")}`;
+      labels.place(text, 0, lane.y, [0, right], "soft");
+      continue;
+    }
     addSvg(shapes, "line", {
       class: `lane ${lane.kind}`,
       x1: left,
@@ -163,6 +170,33 @@ function drawLaneNames({ scene, shapes, labels, lanes, left, right }) {
 }
 
 /**
+ * Return the text of a node's band. It names no fault, because the rows at the top do.
+ *
+ * @param {Period} period
+ */
+function describeBand(period) {
+  const conditions = period.faults.filter((name) => NODE_CONDITIONS.includes(name));
+  return [...conditions, describeRole(period)].filter(Boolean).join(" · ");
+}
+
+/**
+ * Join consecutive periods of a node whose bands have the same text.
+ *
+ * @param {Period[]} periods
+ */
+function mergeBands(periods) {
+  /** @type {Period[]} */
+  const bands = [];
+  for (const period of periods) {
+    const last = bands.at(-1);
+    const follows = last?.node === period.node && last.end === period.start;
+    if (follows && describeBand(last) === describeBand(period)) last.end = period.end;
+    else bands.push({ ...period });
+  }
+  return bands;
+}
+
+/**
  * Draw each node's roles and faults as a band below its line, and its log lines as ticks.
  *
  * @param {Drawing} drawing
@@ -171,24 +205,27 @@ function drawPeriods(drawing) {
   const { scene, labels, view, x, shapes } = drawing;
   const { periods, logs } = scene.run.data;
   const roles = [...new Set(periods.map((period) => period.role).filter(Boolean))].sort();
-  for (const period of periods) {
+  const shown = periods.filter((period) => !scene.foldedNodes.has(period.node));
+  for (const period of mergeBands(shown)) {
     const { y } = findLane(drawing, period.node);
-    const text = [...period.faults, describeRole(period)].filter(Boolean).join(" · ");
+    const text = describeBand(period);
     if (!text) continue;
-    const isStopped = period.faults.some((name) => ["down", "paused", "crashed"].includes(name));
+    const isStopped = period.faults.some((name) => STOPPED_CONDITIONS.includes(name));
     const hasRole = period.role && !period.is_from_before_restart && !isStopped;
     const fill = hasRole
       ? `hsl(${ROLE_HUES[roles.indexOf(period.role) % ROLE_HUES.length]} 70% 50%)`
       : "transparent";
     const attributes = { class: isStopped ? "period stopped" : "period", y, height: 15, fill };
     const bounds = drawInterval(drawing, period, attributes, `${period.node}: ${text}`);
-    if (period.faults.length)
-      drawInterval(drawing, period, { class: "affected", y: y + 14, height: 2 });
     if (bounds) labels.place(text, 0, y + 8, bounds, "plain");
+  }
+  for (const period of shown.filter((period) => period.faults.length)) {
+    const attributes = { class: "affected", y: findLane(drawing, period.node).y + 14, height: 2 };
+    drawInterval(drawing, period, attributes, `${period.node}: ${period.faults.join(", ")}`);
   }
   if (!listsLogs(scene)) return;
   logs.forEach((line, index) => {
-    if (line.time < view[0] || line.time > view[1]) return;
+    if (line.time < view[0] || line.time > view[1] || scene.foldedNodes.has(line.node)) return;
     const y = findLane(drawing, line.node).y - 5;
     const tick = addSvg(shapes, "rect", {
       class: "log",
@@ -231,6 +268,7 @@ function drawPoints(drawing) {
       event.kind === "mark" || (event.kind === "step" && visible.length < MAX_DRAWN_EVENTS);
     if (!event.lane || event.kind === "op" || !(isPoint || isSelected)) continue;
     const lane = findLane(drawing, event.lane);
+    const isProblem = classifyEvent(scene, event) === "problem";
     const className = `point ${classifyEvent(scene, event)} ${isSelected ? "selected" : ""}`;
     const point = addSvg(shapes, "circle", {
       class: className,
@@ -247,7 +285,7 @@ function drawPoints(drawing) {
         cx,
         lane.y - 12,
         [Math.max(left, Math.min(cx, right - 170)), Math.min(cx + 170, right)],
-        "soft",
+        isProblem ? "strong bad" : "soft",
         event.id,
       );
     }

@@ -28,6 +28,7 @@
  * @property {Message[]} [messages]
  * @property {State[]} [states]
  * @property {[number, string][]} [stops]
+ * @property {number} [watched_op]
  */
 
 /**
@@ -35,6 +36,7 @@
  * @property {string} title
  * @property {number} time
  * @property {number} duration
+ * @property {?number} stuck_at
  * @property {string} node
  * @property {?number} violating_op
  * @property {number[]} ops
@@ -139,11 +141,13 @@
  * @property {string} tab
  * @property {string} panel "proof", "events" or "logs".
  * @property {string} select The ID of the selected event.
+ * @property {number} follow The operation whose messages replace those of the anomaly, or -1.
  * @property {string} search
  * @property {string} node
  * @property {number} order The partial linearization to draw, from 1, or 0 for none.
  * @property {boolean} allMessages
  * @property {boolean} allOps
+ * @property {boolean} allNodes Whether to unfold the nodes that take no part.
  * @property {boolean} toScale
  */
 
@@ -155,12 +159,15 @@
  * @property {Settings} settings
  * @property {Anomaly | undefined} anomaly
  * @property {Linearization | undefined} linearization
+ * @property {Operation | undefined} followed
  * @property {RunEvent} selected
  * @property {Set<number>} mainOps The operations whose processes have a lane above the nodes.
  * @property {Set<number>} steps
  * @property {Set<number>} messages
  * @property {Set<number>} selectedMessages
  * @property {RunEvent[]} events The events on the timeline.
+ * @property {Set<string>} activeLanes The nodes and processes with a message, step or mark.
+ * @property {Set<string>} foldedNodes The nodes that share one lane, because they take no part.
  * @property {TimeScale} scale
  */
 

@@ -27,7 +27,7 @@ class Viewer {
     this.scene = buildScene(this.run, settings);
     const { scale, selected } = this.scene;
     /** @type {(keyof Settings)[]} */
-    const affectView = ["anomaly", "order", "allMessages", "allOps", "toScale"];
+    const affectView = ["anomaly", "follow", "order", "allMessages", "allOps", "toScale"];
     if (affectView.some((name) => settings[name] !== old.settings[name])) {
       this.view = chooseView(this.scene);
     } else if (selected.id !== old.selected.id && !this.isSelectionVisible()) {
@@ -47,6 +47,42 @@ class Viewer {
     const number = ((this.scene.settings.anomaly - 1 + offset + count) % count) + 1;
     this.update({ ...getDefaultSettings(this.run, number), tab: "timeline" });
     this.setView(chooseView(this.scene));
+  }
+
+  /**
+   * Select an event. If it is a recorded operation, also follow its messages.
+   *
+   * @param {string} id
+   */
+  choose(id) {
+    const event = this.run.findEvent(id);
+    if (event?.kind === "op" && this.run.recordedOps.has(event.index)) {
+      this.update({
+        select: id,
+        follow: event.index,
+        allMessages: false,
+        allOps: false,
+        toScale: false,
+      });
+    } else if (event) {
+      this.update({ select: id });
+    }
+  }
+
+  /** @param {1 | -1} direction */
+  followNeighbor(direction) {
+    const indices = [...this.run.recordedOps].sort((a, b) => a - b);
+    const neighbor = indices[indices.indexOf(this.scene.settings.follow) + direction];
+    if (neighbor !== undefined) this.choose(`op-${neighbor}`);
+  }
+
+  stopFollowing() {
+    if (this.scene.anomaly) {
+      this.openAnomaly(0);
+    } else {
+      const select = `time-${this.scene.selected.time}`;
+      this.update({ select, follow: -1, allMessages: false, allOps: true, toScale: true });
+    }
   }
 
   /** @param {1 | -1} direction */
@@ -118,7 +154,10 @@ function scrollToSelectedLane(container) {
  *
  * @param {Scene} scene
  */
-function showSettings({ settings, selected }) {
+function showSettings({ settings, selected, followed, foldedNodes }) {
+  getElement("following").hidden = !followed;
+  getElement("followed-op").textContent = followed ? `${followed.process}: ${followed.text}` : "";
+  getElement("all-nodes").hidden = !foldedNodes.size && !settings.allNodes;
   for (const name of /** @type {const} */ (["tab", "panel", "order"])) {
     for (const button of findAll(`[data-${name}]`)) {
       button.setAttribute("aria-pressed", String(button.dataset[name] === String(settings[name])));

@@ -39,10 +39,20 @@ from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
 from weaklink.harness.runner.checking.run_checks import checkers_for_partial_run
 from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind
+from weaklink.harness.runner.reproduction.recording_hint import (
+    find_recording_hint,
+    is_safe_to_simulate,
+)
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
 from weaklink.harness.store.file_ownership import check_report_files
+from weaklink.harness.store.recording import RECORDING_FILE
 from weaklink.harness.store.replay_result import ReplayResult
-from weaklink.harness.store.run_directory import StoredRun, load_run, require_current_format
+from weaklink.harness.store.run_directory import (
+    StoredRun,
+    load_run,
+    load_saved_plan,
+    require_current_format,
+)
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
     EVIDENCE_CHECK,
@@ -187,11 +197,15 @@ def _restore_result(saved: Mapping[str, Any]) -> CheckResult:
     )
 
 
-def rewrite_report(run_dir: Path) -> list[str]:
+def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
     """Check a saved run again, write its report and plots, and return notes for the user.
 
+    If `can_add_recording`, the run is also simulated again to record its messages. The time `at`
+    selects the part to record, in place of any earlier recording.
+
     Raises:
-        UserError: If the run cannot be read, or the report cannot be written safely.
+        UserError: If the run cannot be read, the report cannot be written safely, or `at` does not
+            apply to the run.
     """
     require_current_format(run_dir)
     _ensure_report_writable(run_dir)
@@ -199,6 +213,15 @@ def rewrite_report(run_dir: Path) -> list[str]:
     saved_results = rechecked.run.results
     plan = rechecked.run.plan
     error, saved_notes = saved_error_and_notes(rechecked.run)
+    if at is not None:
+        _check_recording_time(rechecked, at)
+    recording_notes = []
+    if at is not None or can_add_recording(run_dir):
+        from weaklink.harness.runner.reproduction.sim_recording import record_saved_run
+
+        recording_notes = record_saved_run(
+            run_dir, rechecked.run, rechecked.results, rechecked.outcomes, at
+        )
     reported = ReportedRun(
         run_dir,
         plan,
@@ -208,7 +231,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
         outcomes=rechecked.outcomes,
         duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
         warning="; ".join(rechecked.notes),
-        notes=saved_notes,
+        notes=[*saved_notes, *recording_notes],
         error=error,
         replay=convert(saved_results.get("replay"), ReplayResult | None),
         changed_settings=convert(
@@ -217,9 +240,33 @@ def rewrite_report(run_dir: Path) -> list[str]:
         performance=rechecked.performance,
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
+        recording_hint=find_recording_hint(
+            run_dir, plan, rechecked.driver, has_replay_failed=bool(recording_notes)
+        ),
     )
-    notes = report.write_report(reported)
+    notes = [*recording_notes, *report.write_report(reported)]
     return list(dict.fromkeys((*rechecked.notes, *map(str, notes))))
+
+
+def can_add_recording(run_dir: Path) -> bool:
+    """Return whether a run lacks a recording that can be made without running the user's code."""
+    if (run_dir / RECORDING_FILE).exists():
+        return False
+    try:
+        return is_safe_to_simulate(load_saved_plan(run_dir))
+    except UserError:  # An existing page can still be opened.
+        return False
+
+
+def _check_recording_time(rechecked: RecheckedRun, at: Nanos) -> None:
+    """Raise UserError unless a run can be recorded around the time `at`."""
+    if not is_safe_to_simulate(rechecked.run.plan):
+        raise UserError("--at needs a simulated run of a bundled system, without your own code")
+    if any(result.verdict == Verdict.INVALID for result in rechecked.results.values()):
+        raise UserError("--at would replace the recording that explains this run's violation")
+    end = rechecked.run.history.end_time
+    if at > end:
+        raise UserError(f"--at: the run ended at {format_duration(end)}")
 
 
 def _ensure_report_writable(run_dir: Path) -> None:

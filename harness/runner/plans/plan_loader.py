@@ -51,6 +51,7 @@ class PlanOverrides(Struct, frozen=True):
     plot: bool = False
     accept_gaps: tuple[str, ...] = ()
     matrix: tuple[str, ...] = ()
+    record: bool = False
 
     def to_list(self) -> list[str | FieldOverride]:
         """Return these command-line flags as a list of changes to apply to a plan.

@@ -15,7 +15,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.store.recorded_steps import ValueFormatter
 from weaklink.harness.store.recording_builder import build_recording, save_recording
-from weaklink.harness.store.recording_focus import choose_focus
+from weaklink.harness.store.recording_focus import RecordingFocus, choose_focus
 from weaklink.harness.store.run_result import CheckOutcome
 
 
@@ -27,8 +27,9 @@ def record_live_run(
     *,
     config: DriverConfig,
     secrets: SecretRedactor,
+    requested: RecordingFocus | None = None,
 ) -> list[RunNote]:
-    """Write recording.json from a run's capture, if a check found a violation.
+    """Write recording.json from a run's capture, if it has a violation or is `requested`.
 
     Args:
         run_dir: The run's directory.
@@ -37,6 +38,7 @@ def record_live_run(
         outcomes: Each verdict, compared with the plan's expectation.
         config: The configuration with which the driver ran. It has a `capture_directory`.
         secrets: The secrets to keep out of the file.
+        requested: What to record if there is no violation.
 
     Returns:
         Notes about any error. An error never affects the verdict.
@@ -45,7 +47,7 @@ def record_live_run(
 
     def save() -> None:
         assert config.capture_directory and isinstance(config.system, StateMachineSystem)
-        if focus := choose_focus(history, results, outcomes):
+        if focus := choose_focus(history, results, outcomes) or requested:
             raw = assemble_capture(
                 config.capture_directory, config.system, config.seed, history, focus, formatter
             )

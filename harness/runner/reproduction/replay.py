@@ -33,12 +33,13 @@ class ReplaySetup(Struct, frozen=True):
     command: str
 
 
-def prepare_replay(name: str, results_dir: Path | None) -> ReplaySetup:
+def prepare_replay(name: str, results_dir: Path | None, *, record: bool = False) -> ReplaySetup:
     """Load the plan of a saved run.
 
     Args:
         name: A run directory, or a name such as "latest".
         results_dir: Where to save the new run. None selects the original's results directory.
+        record: Whether to record the new run's messages even if it has no violation.
 
     Raises:
         UserError: If there is no such run.
@@ -47,7 +48,7 @@ def prepare_replay(name: str, results_dir: Path | None) -> ReplaySetup:
     require_current_format(run_dir)
     plan = load_built_plan(run_dir / "plan.yaml", ["test_count=1"], warns=False).plan
     overrides = PlanOverrides(
-        results_dir=results_dir or plan_loader.find_results_directory(run_dir)
+        results_dir=results_dir or plan_loader.find_results_directory(run_dir), record=record
     )
     command = format_replay_command(run_dir, plan)
     if results_dir is not None:

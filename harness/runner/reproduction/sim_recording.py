@@ -1,60 +1,106 @@
-"""Replay a simulated run that has a violation, and save its recording."""
+"""Replay a simulated run, and save its recording."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
+from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverConfig, DriverResult, InterpreterPort
+from weaklink.harness.contracts.driver import DriverConfig, DriverStatus
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_divergence
-from weaklink.harness.history.history import History
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.history.replay_comparison import normalize_events
+from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, run_and_record
+from weaklink.harness.runner.reproduction.recording_hint import is_safe_to_simulate
 from weaklink.harness.store.recorded_steps import ValueFormatter
 from weaklink.harness.store.recording_builder import save_recording
-from weaklink.harness.store.recording_focus import choose_focus
+from weaklink.harness.store.recording_focus import (
+    RecordingFocus,
+    choose_focus,
+    choose_watched_focus,
+)
+from weaklink.harness.store.run_directory import HISTORY_FILE, StoredRun, safe_read_bytes
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
-PreparedReplay = tuple[DriverConfig, InterpreterPort, list[Op]]
+
+def record_saved_run(
+    run_dir: Path,
+    saved: StoredRun,
+    results: Mapping[str, CheckResult],
+    outcomes: Mapping[str, CheckOutcome],
+    at: Nanos | None,
+) -> list[RunNote]:
+    """Simulate a saved run again, and save recording.json if that gives the saved history.
+
+    Args:
+        run_dir: The run directory.
+        saved: Its contents. They are untrusted, so the plan must satisfy `is_safe_to_simulate`.
+        results: Each checker's result, by name.
+        outcomes: Each verdict, compared with the plan's expectation.
+        at: The time to record if there is no violation. None selects an ordinary write.
+
+    Returns:
+        Notes about any problem.
+    """
+    assert is_safe_to_simulate(saved.plan)
+    mismatch = "simulating the plan again gave another history. Has the code changed?"
+
+    def stop_if_longer(status: DriverStatus, ops: Sequence[Op]) -> None:
+        if len(ops) > len(saved.history):
+            raise UserError(mismatch)
+
+    def record() -> list[RunNote]:
+        run = run_and_record(saved.plan, build_test(saved.plan, None), None, stop_if_longer)
+        replayed = b"".join(map(encode_jsonl_line, run.history.ops))
+        if normalize_events(replayed) != normalize_events(safe_read_bytes(run_dir / HISTORY_FILE)):
+            raise UserError(mismatch)
+        requested = choose_watched_focus(run.history, at)
+        return record_simulated_run(run_dir, run, results, outcomes, requested)
+
+    try:
+        return run_within_limits(default_budget(), record)
+    except (Exception, LimitExceeded) as error:
+        return [RunNote(NoteCode.TRACE_FAILED, f"the messages could not be recorded: {error}")]
 
 
 def record_simulated_run(
     run_dir: Path,
-    history: History,
+    run: FinishedRun,
     results: Mapping[str, CheckResult],
     outcomes: Mapping[str, CheckOutcome],
-    *,
-    first_run: DriverResult,
-    secrets: SecretRedactor,
-    prepare_replay: Callable[[], AbstractContextManager[PreparedReplay]],
+    requested: RecordingFocus | None,
 ) -> list[RunNote]:
-    """Save recording.json if a check found a violation.
+    """Save recording.json if a check found a violation, or a recording is `requested`.
 
     Args:
         run_dir: The run directory.
-        history: The run's history.
+        run: The run to replay.
         results: Each checker's result, by name.
         outcomes: Each verdict, compared with the plan's expectation.
-        first_run: The driver's result.
-        secrets: The secrets to keep out of the file.
-        prepare_replay: Builds the test again, and provides its configuration, its interpreter and
-            its growing, redacted history.
+        requested: What to record if there is no violation.
 
     Returns:
         Notes about any problem with the replay. Such a problem never affects the verdict.
     """
+    history = run.history
+    first_run = run.driver_result
     failures = primary_failures(outcomes).values()
     has_failed = any(failure.verdict == Verdict.INVALID for failure in failures)
     has_diverged = any(
         result.has_code(FindingCode.REPLICAS_DIVERGED) for result in results.values()
     )
     try:
-        focus = choose_focus(history, results, outcomes)
+        focus = choose_focus(history, results, outcomes) or requested
         if focus is None:
             return []
 
@@ -68,11 +114,11 @@ def record_simulated_run(
                 (call.last_op.time for call in focus.calls),
                 default=first_run.metrics["simulated_end"],
             )
-            with prepare_replay() as (config, interpreter, _):
+            with _prepare_replay(run) as (config, interpreter, _):
                 samples = sample_until_divergence(config, interpreter, end)
 
-        formatter = ValueFormatter(secrets.redact)
-        with prepare_replay() as (config, interpreter, ops):
+        formatter = ValueFormatter(run.secrets.redact)
+        with _prepare_replay(run) as (config, interpreter, ops):
             recording = replay_with_trace(config, interpreter, first_run, focus, samples, formatter)
         if recording is None or ops != history.ops[: len(ops)]:
             message = (
@@ -83,9 +129,20 @@ def record_simulated_run(
 
         save_recording(run_dir, recording)
     except Exception as error:
-        message = (
-            f"the steps that led to the failure could not be traced: {type(error).__name__}: "
-            f"{error}"
-        )
-        return [RunNote(NoteCode.TRACE_FAILED, secrets.redact(message))]
+        message = f"the steps could not be traced: {type(error).__name__}: {error}"
+        return [RunNote(NoteCode.TRACE_FAILED, run.secrets.redact(message))]
     return []
+
+
+@contextmanager
+def _prepare_replay(run: FinishedRun) -> Iterator[tuple[DriverConfig, Interpreter, list[Op]]]:
+    """Build a test again. Yield its configuration, its interpreter and its growing history."""
+    test = build_test(run.plan, run.test.driver_config.hook)
+    recorder = OpRecorder(None, test.online_checker, run.secrets or None)
+    try:
+        interpreter = test.build_interpreter(recorder, None)
+        with redacting(run.secrets.redact):
+            yield test.driver_config, interpreter, recorder.ops
+    finally:
+        if test.online_checker:
+            test.online_checker.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.report import write_results_index
 from weaklink.harness.runner.building.build import load_plan
@@ -79,6 +81,7 @@ def test_page_opens_on_the_stale_answer_and_shows_its_cause(page: Any, run_dir: 
     (read,) = (op for op in data.ops if op.index == data.anomalies[0].violating_op)
     assert page.inner_text("#details h2").startswith("n3 at")
     assert "AppendEntries dropped (partition)" in page.locator("#lanes text").all_text_contents()
+    assert "partition" not in " ".join(page.locator(".period").all_text_contents())
     cells = page.locator("#states tr", has_text=f"key {read.facts['key']}").locator("td")
     leader_value, _, stale_value = cells.all_inner_texts()
     assert stale_value == read.facts["result"] != leader_value
@@ -97,6 +100,8 @@ def test_all_panels_follow_one_selection(page: Any) -> None:
     assert get_selection(page) == page.get_attribute(".op.selected", "data-event") == selection
     assert operation.inner_text() in page.inner_text("#details")
 
+    assert operation.inner_text() in page.inner_text("#followed-op")
+    page.get_by_text("Back to the anomaly").click()
     page.locator("#lanes text.bad", has_text="dropped").first.click()
     assert "dropped (partition)" in page.inner_text(".row.selected")
     assert "dropped (partition)" in page.inner_text("#details")
@@ -173,6 +178,65 @@ def test_links_lead_to_the_index_and_back(page: Any, run_dir: Path) -> None:
     page.wait_for_selector(".op.violation")
     page.goto((run_dir / "anomalies/index.html").as_uri(), wait_until="commit")
     page.wait_for_selector(".op.violation")
+
+
+def list_arrows(page: Any) -> list[str]:
+    """Return the sender, receiver and type of each arrow, with "client" for any process."""
+    titles = page.locator(".arrow > title").all_text_contents()
+    return [" ".join(re.sub(r"process \d+", "client", title).split()[:4]) for title in titles]
+
+
+def test_passing_run_opens_on_a_write_down_the_chain(browser: Browser, tmp_path: Path) -> None:
+    plan = {
+        "system": "craq",
+        "workload": "register",
+        "nodes": 4,
+        "time_limit": "1500ms",
+        "recovery_time": "0s",
+        "rate": 40,
+    }
+    result = run_plan(load_plan(plan), RunOptions(results_dir=tmp_path, record=True))
+    assert result.directory and result.exit_code == 0
+    write_path = [
+        "client → n1: Request",
+        "n1 → n2: Update",
+        "n2 → n3: Update",
+        "n3 → n4: Update",
+        "n4 → client: Reply",
+        "n4 → n3: Ack",
+        "n3 → n2: Ack",
+        "n2 → n1: Ack",
+    ]
+    with browser.open(result.directory / "report.html") as page:
+        assert sorted(list_arrows(page)) == sorted(write_path)
+        assert page.locator(".lane.node").count() == 4
+        assert find_layout_problems(page) == []
+        page.click("#all-nodes")
+        assert page.locator(".lane.node").count() == 9
+        page.keyboard.press("ArrowLeft")
+        assert sorted(list_arrows(page)) == sorted(write_path)
+
+        page.click("[data-action=unfollow]")
+        assert list_arrows(page) == []
+        page.locator(".row.selected ~ .kind-op, .now ~ .kind-op", has_text="read").first.click()
+        page.reload()
+        assert [arrow.split()[-1] for arrow in list_arrows(page)] == ["Request", "Reply"]
+    assert browser.errors == []
+
+
+def test_stall_opens_on_the_stuck_state(browser: Browser, tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    builder.add_op(0, "write", 1, 1 * MS, 90 * MS)
+    states = (StateRecord(0, "n1", {"term": "1"}), StateRecord(70 * MS, "n1", {"term": "99"}))
+    save_recording(tmp_path, Recording(("n1",), ((0, 90 * MS),), states=states))
+    finding = FindingCode.CLUSTER_STALLED.finding(
+        "no `write` was served", time_ns=10 * MS, duration_ns=70 * MS, limit_ns=20 * MS
+    )
+    result = CheckResult(Verdict.INVALID, finding.message, findings=(finding,))
+    with browser.open(write_page(tmp_path, builder.build_history(), result)) as page:
+        assert page.locator("#states td").all_inner_texts() == ["99"]
+        assert "no write was served" in page.inner_text("#headline").lower()
+    assert browser.errors == []
 
 
 def test_hostile_text_is_only_ever_shown(browser: Browser, tmp_path: Path) -> None:

@@ -91,7 +91,8 @@ def check_arrows(drawing: dict[str, Any], recording: Recording, time: int) -> Co
         assert arrow["target"] == (message.target if reaches_node else "")
         assert arrow["has_head"] == is_delivered
         assert arrow["has_cross"] == (message.outcome is MessageOutcome.DROPPED)
-        assert message.type in arrow["title"] and message.reason in arrow["title"]
+        assert message.type in arrow["title"]
+        assert message.reason.removeprefix(message.target) in arrow["title"]
         points.add((message.sent, arrow["x1"]))
         if message.received is not None:
             points.add((message.received, arrow["x2"]))

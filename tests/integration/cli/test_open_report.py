@@ -42,7 +42,7 @@ def test_single_run_has_its_plots_and_only_an_incomplete_report_is_rendered_agai
     monkeypatch.delenv("WEAKLINK_PLOT")
     assert main(["run", "a.yaml"]) == 0
     rendered: list[Path] = []
-    monkeypatch.setattr(report, "_render_run", rendered.append)
+    monkeypatch.setattr(report, "_render_run", lambda run_dir, at: rendered.append(run_dir))
     page = Path("results/latest/report.html")
 
     def is_rendered_again() -> bool:
@@ -53,6 +53,8 @@ def test_single_run_has_its_plots_and_only_an_incomplete_report_is_rendered_agai
     page.write_text("<h1>The page of an earlier version</h1>")
     assert is_rendered_again()
     page.write_text('<script id="run-data"></script>')
+    assert is_rendered_again()
+    page.with_name("recording.json").write_text("{}")
     assert not is_rendered_again()
     page.with_name("latency.svg").unlink()
     assert is_rendered_again()
@@ -70,6 +72,8 @@ def test_latest_or_named_run_is_rendered_and_opened(
     else:
         shutil.copytree("results", moved, ignore=shutil.ignore_patterns("latest", "current"))
     first_a, last_a, _, last_b = sorted(moved.glob("[ab]/2*"))
+    for run_dir in (first_a, last_a, last_b):
+        (run_dir / "recording.json").write_text("{}")  # This saves the time for a replay.
     capsys.readouterr()
 
     for arguments, run_dir in [

@@ -42,6 +42,7 @@ from weaklink.harness.store.recording import (
     Recording,
     load_recording,
 )
+from weaklink.harness.store.recording_focus import choose_watched_focus
 from weaklink.harness.store.run_result import RunResult
 
 pytestmark = pytest.mark.live
@@ -180,6 +181,18 @@ def test_states_follow_each_incarnation(run: CapturedRun) -> None:
     states = [state.fields for state in run.record().states if state.node == "n2"]
     counts = [int(fields["heard"]) for fields in states if fields["values"] != "[]"]
     assert counts == [*range(len(first) + 1), *range(len(second) + 1)]
+
+
+def test_passing_run_is_recorded_only_on_request(run: CapturedRun) -> None:
+    config = replace(run.config, capture_directory=run.capture)
+    secrets = SecretRedactor(load_plan({"system": "toy", "workload": "register"}))
+    for requested in (None, choose_watched_focus(run.history)):
+        assert load_recording(run.capture) is None
+        live_recording.record_live_run(
+            run.capture, run.history, {}, {}, config=config, secrets=secrets, requested=requested
+        )
+    recording = load_recording(run.capture)
+    assert any(recording.watched_op in step.completed for step in recording.steps)
 
 
 def test_secrets_are_redacted(run: CapturedRun) -> None:

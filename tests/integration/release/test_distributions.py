@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.timeout(1800)]
 COMPILER_NAME = re.compile(r"(.*-)?(cc|gcc|clang|c89|c99|[cg]\+\+)(-.*)?")
 NATIVE_FEATURES = ("clock faults (databases)", "compiled kernels")
 # The command of `make demo`.
-DEMO = ("run", "demo-zookeeper", "demo-craq", "--driver", "live")
+DEMO = ("run", "demo-zookeeper", "demo-craq", "--driver", "live", "--record")
 
 
 class CleanEnvironment:

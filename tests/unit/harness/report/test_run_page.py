@@ -21,7 +21,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import INFO, NEMESIS, WATCH, Op
+from weaklink.harness.history.op import CLIENT_DIED, INFO, NEMESIS, WATCH, Op
 from weaklink.harness.report.failure_report import ShrinkSummary
 from weaklink.harness.report.html import page_data
 from weaklink.harness.report.html.anomaly_view import choose_linearization_points
@@ -143,6 +143,23 @@ def test_missing_or_damaged_file_is_reported(
 def test_complete_files_need_no_note(tmp_path: Path) -> None:
     write_files(tmp_path, {"n1/node.log": "a\n", "n2/node.log": "", "recording.json": "{}"})
     assert read_page_data(write_page(tmp_path, make_stale_read())).notes == []
+
+
+@pytest.mark.parametrize("recording", ["{}", '{"nodes": ["z1", "n2", "n10", "m1"]}'])
+def test_order_of_nodes_does_not_depend_on_the_recording(recording: str, tmp_path: Path) -> None:
+    nodes = ["n2", "n10", "m1", "z1"]
+    write_files(
+        tmp_path, {f"{node}/node.log": "" for node in nodes} | {"recording.json": recording}
+    )
+    assert read_page_data(write_page(tmp_path, make_stale_read())).nodes == nodes
+
+
+def test_crash_of_a_client_is_marked_but_a_timeout_is_not(tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    builder.add_op(0, "write", 1, 1 * MS, 2 * MS, INFO, error="timeout")
+    builder.add_op(1, "write", 2, 3 * MS, 4 * MS, INFO, error=CLIENT_DIED)
+    (mark,) = read_page_data(write_page(tmp_path, builder.build_history())).marks
+    assert (mark.time, mark.lane, mark.is_fault) == (4 * MS, "process 1", True)
 
 
 def test_crash_is_placed_at_its_node_and_time(tmp_path: Path) -> None:

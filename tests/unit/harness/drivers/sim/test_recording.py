@@ -23,6 +23,7 @@ from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import run, saving
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.reproduction import sim_recording
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import recording_builder
 from weaklink.harness.store.recorded_steps import MAX_STRING_WIDTH
@@ -210,7 +211,9 @@ def test_recording_continues_until_the_run_noticed_a_violated_invariant(
 def test_runs_that_pass_or_are_not_kept_are_not_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(saving, "_prepare_replay", lambda _: pytest.fail("the run was replayed"))
+    monkeypatch.setattr(
+        sim_recording, "_prepare_replay", lambda _: pytest.fail("the run was replayed")
+    )
     run.run_plan(load_plan({**SHORT_PLAN, "system": "raft"}), RunOptions(results_dir=tmp_path))
     options = RunOptions(results_dir=tmp_path, retention=Retention.FAILURES_AND_UNKNOWNS)
     assert run.run_plan(load_plan({**SHORT_PLAN, **STALE_READS}), options).has_anomaly
