@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 PERCENTILES = {"p50_ns": (50, 5), "p95_ns": (95, 20), "p99_ns": (99, 100), "max_ns": (100, 1)}
 OUTCOMES = ("ok", "rejected", "failed", "timeouts", "unknown")
 SERVED = ("ok", "rejected")
-REFUSALS = ("precondition-failed", "bad-version", "busy")  # CRAQ refuses a `cas` of a dirty key.
+# How a healthy system refuses a `cas`. CRAQ is "busy" while the key is dirty.
+REFUSALS = ("precondition-failed", "bad-version", "node-exists", "no-node", "busy")
 
 
 class _Request(NamedTuple):
