@@ -27,6 +27,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.served import is_answer, was_sent
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
@@ -98,9 +99,17 @@ class LimitChecker:
                     finding = _make_finding(limit, bound, assessment, message)
                     findings[assessment.verdict].append(finding)
 
-        for verdict, found in findings.items():
-            if found:
-                return CheckResult(verdict, "; ".join(map(str, found)), findings=tuple(found))
+        breaches = tuple(findings[Verdict.INVALID])
+        unmeasured = tuple(findings[Verdict.UNKNOWN])
+        if breaches:  # The plan may expect these, so they must not hide the other bounds.
+            gaps = tuple(
+                Gap(GapCode.CHECK_SKIPPED, item.message, item.remedy) for item in unmeasured
+            )
+            message = "; ".join(map(str, breaches))
+            return CheckResult(Verdict.INVALID, message, findings=breaches, gaps=gaps)
+        if unmeasured:
+            message = "; ".join(map(str, unmeasured))
+            return CheckResult(Verdict.UNKNOWN, message, findings=unmeasured)
         return CheckResult(Verdict.VALID, data={"statement": "; ".join(statements)})
 
 

@@ -98,7 +98,7 @@ def tabulate_performance(performance: RunPerformance) -> PerformanceTable:
     caption += (
         f"The start-up ({format_duration(performance.startup_ns)}) and the final reads are left "
         f'out. A percentile is "{_TOO_FEW}" if it has too few requests, and "{_UNSERVED}" if it '
-        "falls on one that was not served."
+        "falls on one that was not served. A request that overlaps a fault counts as during it."
     )
     outcomes = ("ok", "rejected", "failed", "timeouts", "unknown")
     latencies = ("p50 (ms)", "p95 (ms)", "p99 (ms)", "max (ms)")

@@ -57,6 +57,12 @@ def test_limit_without_a_measurement_is_unknown(bound: dict[str, Any]) -> None:
     assert check(rows, operation="write", phase="during", **bound) == "unknown"
 
 
+def test_breach_does_not_hide_a_limit_that_was_not_measured() -> None:
+    limits = [PerformanceLimit(p50=1), PerformanceLimit(operation="write", p50=MS)]
+    result = LimitChecker(limits, 10_000 * MS).check(build_history(*READS), UnlimitedBudget())
+    assert result.verdict == "invalid" and [gap.code for gap in result.gaps] == ["check-skipped"]
+
+
 def test_latency_verdict_agrees_with_counting_late_requests(seeds: Seeds) -> None:
     for seed in seeds(100):
         rng = Random(seed)
