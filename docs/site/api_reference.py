@@ -14,7 +14,7 @@ import weaklink
 
 # Section title -> prefixes of the modules that define its names. The first match applies.
 SECTIONS = {
-    "Running plans": ("harness.api", "harness.cluster"),
+    "Running plans": ("harness.api", "harness.cluster", "harness.runner"),
     "Searches": ("harness.search",),
     "Histories": ("harness.history", "harness.store"),
     "Models": ("checker.models",),

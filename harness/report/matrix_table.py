@@ -14,6 +14,7 @@ from weaklink.harness.base.exit_codes import (
     STATUS_LABELS,
     combine_exit_codes,
 )
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
 from weaklink.harness.plan.matrix_labels import format_cell
@@ -35,6 +36,7 @@ _PHASE_DESCRIPTIONS = {
     RunPhase.AFTER: "after the faults",
     RunPhase.ALL: "over the whole run",
 }
+_BASIS_CODES = {NoteCode.UNLIMITED_CAPACITY, NoteCode.CPU_SATURATED}  # Replaced by these notes:
 _BASIS_NOTES = {
     ThroughputBasis.SERVICE_TIMES: "Simulated throughput is a model that rests on `service_times`",
     ThroughputBasis.UNLIMITED_CAPACITY: (
@@ -224,8 +226,9 @@ class MatrixTable:
         compares_throughput = (
             MatrixFigure.THROUGHPUT in self.figures and MatrixFigure.VERDICT not in self.figures
         )
+        has_warning = any(NoteCode.UNLIMITED_CAPACITY in run.remarks for run in self._measured)
         irrelevant = []
-        if not (self._is_unpaced or compares_throughput):
+        if not (self._is_unpaced or compares_throughput or has_warning):
             irrelevant = [ThroughputBasis.SERVICE_TIMES, ThroughputBasis.UNLIMITED_CAPACITY]
         for basis, note in _BASIS_NOTES.items():
             runs = [run for run in self._measured if run.performance.basis is basis]
@@ -245,7 +248,7 @@ class MatrixTable:
 
         runs_by_remark: dict[str, list[MatrixRun]] = {}
         for run in self.record.runs:
-            for code in run.remarks:
+            for code in sorted(run.remarks.keys() - _BASIS_CODES):
                 runs_by_remark.setdefault(code, []).append(run)
         for code, runs in runs_by_remark.items():
             scope = self._describe_scope(runs)

@@ -58,9 +58,13 @@ class MatrixRun(Struct, frozen=True):
     def from_result(cls, result: RunResult) -> MatrixRun:
         """Extract what a matrix reports about a run."""
         evidence = result.evidence
-        remarks = {str(note.code): note.message for note in result.notes}
+        messages: dict[str, list[str]] = {}
+        for note in result.notes:
+            messages.setdefault(str(note.code), []).append(note.message)
+        for gap in evidence.gaps:
+            messages.setdefault(str(gap.code), []).append(str(gap))
+        remarks = {code: "; ".join(texts) for code, texts in messages.items()}
         remarks |= evidence.warnings
-        remarks |= {str(gap.code): str(gap) for gap in evidence.gaps}
         remarks |= {check.setting: f"disabled: {check}" for check in evidence.disabled}
         if result.accepted_reason:
             remarks["accepted"] = f"the failure is accepted: {result.accepted_reason}"

@@ -189,7 +189,15 @@ class _FigurePanels:
                 if caveat and not is_obvious:
                     text += f" ({caveat})"
                 text_color = RED if caveat else MUTED_COLOR
-                axes.text(end, y, f" {text}", va="center", fontsize=8, color=text_color)
+                axes.annotate(
+                    text,
+                    (end, y),
+                    (4, 0),
+                    textcoords="offset points",
+                    va="center",
+                    fontsize=8,
+                    color=text_color,
+                )
         axes.set_yticks(range(len(self._ticks)), [_wrap(tick, 22) for tick in self._ticks])
         axes.set_ylim(len(self._ticks) - 0.5, -0.5)
         axes.set_ylabel(sanitize_line(self._table.dimension_headings[self._axis]))

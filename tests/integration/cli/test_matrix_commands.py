@@ -59,7 +59,7 @@ def test_read_scaling_takes_one_command_and_warns(capsys: pytest.CaptureFixture[
         " rate: unlimited, time_limit: 700ms, recovery_time: 100ms, driver_options: {latency: 3ms}}"
     )
     assert invoke("run scaling.yaml --matrix nodes=3,5 --jobs 2") == 0
-    assert "service_times" in capsys.readouterr().out
+    assert capsys.readouterr().out.count("service_times") == 1
     assert "ops/s" in load_table().format_figures()
     (file,) = RESULTS.glob("matrices/*/runs.csv")
     rows = list(csv.DictReader(file.read_text().splitlines()))
