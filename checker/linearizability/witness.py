@@ -14,6 +14,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
+from math import inf
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -75,11 +76,11 @@ def find_linearizations(
 
 
 def find_linearization(
-    model: Model, ops: Sequence[Operation], budget: CheckBudget
+    model: Model, ops: Sequence[Operation], budget: CheckBudget, max_configs: float = inf
 ) -> list[Operation] | None:
-    """Return a verified linearization of one key, or None if none was found within `budget`."""
+    """Return a verified linearization of one key, or None if none was found within the limits."""
     specialized = as_model(model.specialize({op.f for op in ops}))
-    order = _PathSearch(specialized, ops).run(budget)
+    order = _PathSearch(specialized, ops).run(budget, max_configs)
     return order if order is not None and is_linearization(model, ops, order) else None
 
 
@@ -138,8 +139,8 @@ class _PathSearch:
         is_register = type(model) in (RegisterModel, CasRegisterModel)
         self._last_uses = self._find_last_uses() if is_register else {}
 
-    def run(self, budget: CheckBudget) -> list[Operation] | None:
-        """Return a linearization, or None if there is none or the budget ran out."""
+    def run(self, budget: CheckBudget, max_configs: float) -> list[Operation] | None:
+        """Return a linearization, or None if there is none or a limit was reached."""
         scan = self._scan
         config = _Config(0, 0, 0)
         path: list[int] = []
@@ -151,6 +152,8 @@ class _PathSearch:
         viable = 0  # The length of a prefix of `path` that can be completed.
         while config.step < len(scan.returns):
             if not stack or (len(seen) % CONFIGS_PER_SLICE == 1 and budget.exceeded_limit()):
+                return None
+            if len(seen) > max_configs:
                 return None
             if stalled > stall_limit:
                 viable = self._longest_viable_prefix(path, viable, budget)

@@ -218,6 +218,9 @@ class Anomaly(Struct, frozen=True):
         op_names: Pairs of a transaction and its name in `description` and `proof`, such as "T1".
         proof: For a transaction anomaly, the steps of its cycle in order, and then their premises.
             An anomalous read has a single statement.
+        minimal_proof: The counterexample that first proved the violation, if this one was chosen
+            instead because it is easier to read. The first note then says why no omitted operation
+            could help.
     """
 
     description: str
@@ -244,6 +247,7 @@ class Anomaly(Struct, frozen=True):
     finding: Finding | None = None
     op_names: tuple[tuple[int, str], ...] = ()
     proof: tuple[ProofStatement, ...] = ()
+    minimal_proof: Anomaly | None = None
 
     @property
     def graph(self) -> nx.DiGraph[int]:

@@ -224,6 +224,7 @@ def _to_ascii(text: str) -> str:
 def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, object]:
     """Convert an anomaly to the JSON-compatible data that `--json` prints."""
     op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls]
+    proof = anomaly.minimal_proof
     return {
         "description": anomaly.description,
         "kind": anomaly.kind,
@@ -242,6 +243,8 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
         "op_names": [{"op": op, "name": name} for op, name in anomaly.op_names],
         "start_states": list(anomaly.start_states),
         "window": list(anomaly.window),
+        "notes": list(anomaly.notes),
+        "minimal_proof": anomaly_to_dict(proof, calls) if proof else None,
     }
 
 
@@ -290,7 +293,9 @@ def format_anomalies(history: History, result: CheckResult) -> list[str]:
 
 def serialize_anomalies(history: History, result: CheckResult) -> tuple[dict[str, object], ...]:
     """Convert all anomalies to JSON-compatible dictionaries."""
+    proofs = [anomaly.minimal_proof for anomaly in result.anomalies if anomaly.minimal_proof]
     calls = index_calls(
-        history, {i for a in result.anomalies for i in (*a.counterexample, a.violating_op)}
+        history,
+        {i for a in (*result.anomalies, *proofs) for i in (*a.counterexample, a.violating_op)},
     )
     return tuple(anomaly_to_dict(anomaly, calls) for anomaly in result.anomalies)

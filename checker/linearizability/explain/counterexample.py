@@ -158,6 +158,9 @@ class ViolationExplanation(Struct, frozen=True):
         optional_ids: The operations that may or may not have taken effect.
         failed_op_id: A failed operation whose value was observed nevertheless.
         required_ids: The operations whose responses the violation depends on, if already known.
+        core_ops: Operations that contradict each other, whichever others take effect within their
+            intervals. Only a search provides them.
+        possible_states: The states in which the last operation could have found the object.
     """
 
     code: FindingCode
@@ -173,6 +176,8 @@ class ViolationExplanation(Struct, frozen=True):
     optional_ids: frozenset[int] = frozenset()
     failed_op_id: int | None = None
     required_ids: frozenset[int] = frozenset()
+    core_ops: Sequence[Operation] = ()
+    possible_states: Sequence[Any] = ()
 
 
 def build_explanation(

@@ -37,6 +37,7 @@ from weaklink.checker.linearizability.explain.messages import (
     queues,
     registers,
     sets,
+    stories,
     versions,
 )
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, get_call
@@ -49,6 +50,7 @@ from weaklink.checker.linearizability.explain.required_responses import (
     describe_hidden_results,
 )
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
+from weaklink.checker.linearizability.explain.story import RegisterStory, StoryFinder
 from weaklink.checker.linearizability.monitors import counter_bounds, registry
 from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
 from weaklink.checker.linearizability.monitors.sets import explain_element_violation
@@ -122,10 +124,14 @@ def explain_key(
         end_rank = _find_detection_rank(model, ops, end_rank, budget)
     last_op = ops.op_returning_at(end_rank)
     responses = ResponseMinimizer(history, original_model, ops, last_op, budget)
+    story = None
     if explanation is None:
+        cuts = HistoryCuts(model, take_prefix(ops, end_rank))
         explanation, counterexample = explain_search_violation(
-            history, HistoryCuts(model, take_prefix(ops, end_rank)), last_op, responses, budget
+            history, cuts, last_op, responses, budget
         )
+        if cuts.is_register and explanation.code != FindingCode.SELF_CONTRADICTION:
+            story = StoryFinder(cuts, ops, last_op, budget).find(explanation.core_ops)
     find_linearizations = partial(
         find_partial_linearizations, history, model, ops, end_rank, counterexample, budget
     )
@@ -151,7 +157,36 @@ def explain_key(
     anomaly = replace(anomaly, notes=notes, headline=headline, finding=finding)
     if verdict.algorithm == COUNTER_BOUNDS_ALGORITHM:
         return anomaly, lambda: ()  # Finding them would repeat the search that was too slow.
+    if story is not None:
+        anomaly = _build_story_anomaly(context, anomaly, story, last_op)
+        example = Counterexample(list(take_prefix(story.ops, end_rank)), [model.initial()])
+        find_linearizations = partial(
+            find_partial_linearizations,
+            history,
+            model,
+            ops,
+            end_rank,
+            example,
+            budget,
+            is_story=True,
+        )
     return anomaly, find_linearizations
+
+
+def _build_story_anomaly(
+    proof_context: HeadlineContext, proof: Anomaly, story: RegisterStory, last_op: Operation
+) -> Anomaly:
+    """Build the anomaly that shows `story`. It keeps the `proof`, and the code of its finding."""
+    context, note = stories.explain_story(proof_context, story, last_op)
+    headline = generic.format_headline(context)
+    call = get_call(context.history, context.culprit.op_id)
+    return replace(
+        _build_anomaly(context, proof.key, last_op),
+        notes=(note,),
+        headline=headline,
+        finding=make_op_finding(proof_context.explanation.code, headline, call),
+        minimal_proof=proof,
+    )
 
 
 def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:

@@ -94,6 +94,8 @@ def explain_search_violation(
         edges=explanation.edges + edges,
         verified=verified,
         required_ids=frozenset(required_ids or ()),
+        core_ops=minimized.required_ops,
+        possible_states=states,
     )
     if len(prefix) > SHORT_HISTORY_OPS and minimized.starts_mid_history:
         example = minimized  # A linearization from the beginning would be too long to find.

@@ -63,6 +63,8 @@ def find_partial_linearizations(
     end_rank: int,
     example: Counterexample | None,
     budget: CheckBudget,
+    *,
+    is_story: bool = False,
 ) -> tuple[PartialLinearization, ...]:
     """Return the longest legal orderings of `ops`, to show why no ordering is complete.
 
@@ -81,13 +83,15 @@ def find_partial_linearizations(
         example: A small non-linearizable subset of `ops`, or None. The subset must contain every
             update that affects why an ordering ends, or the reported reasons would be false.
         budget: The time and memory limits.
+        is_story: Whether `example` is a story (see story.py), for which one update is enough.
     """
+    min_updates = 1 if is_story else 2
     count = bisect_right(ops, end_rank, key=lambda op: op.call)
     linearizations: tuple[PartialLinearization, ...] = ()
     if (
         example is not None
         and len(example.ops) <= MAX_OPS
-        and (example.starts_mid_history or _count_updates(model, example.ops) > 1)
+        and (example.starts_mid_history or _count_updates(model, example.ops) >= min_updates)
     ):
         linearizations = _PartialLinearizationSearch(
             model, example, MAX_CONFIGURATIONS, budget

@@ -139,8 +139,9 @@ class _AnomalyPlot:
             sanitize_line(anomaly.description), WIDTH - 2 * _MARGIN, 11, max_lines=4
         )
         notes = [
-            truncate_to_width(sanitize_line(note), WIDTH - 2 * _MARGIN, 9)
+            line
             for note in anomaly.notes[:_MAX_NOTES]
+            for line in wrap_to_width(sanitize_line(note), WIDTH - 2 * _MARGIN, 9, max_lines=2)
         ]
         self.top = 46 + 16.0 * len(sentence) + 13.0 * len(notes) + 12
         proof_top = self.top

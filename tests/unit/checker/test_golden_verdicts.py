@@ -158,5 +158,6 @@ def result_symbol(result: CheckResult) -> str:
     """Return "." for valid, "?" for unknown, or a symbol for the counterexample's size."""
     if result.verdict != Verdict.INVALID:
         return "." if result.verdict == Verdict.VALID else "?"
-    size = len(result.anomalies[0].counterexample)
+    anomaly = result.anomalies[0]
+    size = len((anomaly.minimal_proof or anomaly).counterexample)
     return (digits + ascii_lowercase)[size] if size < 36 else "+"

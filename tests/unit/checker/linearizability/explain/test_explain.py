@@ -207,8 +207,8 @@ def test_repeated_values_are_explained_by_possible_values() -> None:
     reads = [ok_op(2 * i + 1.2, 2 * i + 1.5, 1, "read", i % 2) for i in range(40)]
     anomaly = first_anomaly(build_history(*many, *reads, ok_op(100, 101, 2, "read", 0)))
     assert anomaly.description == (
-        "read by process 2 returned 0 at 101 ms, 21.5 ms after a read by process 1 had returned 1, "
-        "when the value could only have been 1"
+        "read by process 2 returned 0 at 101 ms, 22 ms after write 1 by process 0 had been "
+        "acknowledged, when the value could only have been 1"
     )
     assert len(anomaly.counterexample) <= 3
 

@@ -18,6 +18,7 @@ from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import make_observer_predicate
+from weaklink.checker.linearizability.explain.story import StoryFinder
 from weaklink.checker.models.base import Model
 from weaklink.harness.contracts.checker import PartialLinearization, Verdict
 from weaklink.harness.history.history import History
@@ -97,7 +98,10 @@ def test_list_state_shows_all_appended_elements() -> None:
     assert describe_linearization(only)[1] == "6@3: returned [0, 1], but the list is [0, 1, 2]"
 
 
-def test_counterexample_from_mid_history_marks_state_as_assumed() -> None:
+def test_counterexample_from_mid_history_marks_state_as_assumed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(StoryFinder, "find", lambda *args: None)  # A story assumes no state.
     many = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(40)]
     reads = [ok_op(2 * i + 1.2, 2 * i + 1.5, 1, "read", i % 2) for i in range(40)]
     partials = partial_linearizations(
@@ -228,10 +232,11 @@ def test_lock_state_includes_release_outside_counterexample() -> None:
 
 def test_register_state_includes_write_outside_counterexample() -> None:
     writes = [("write", value) for value in (1, 2, 1, 3)]
-    (only,) = partial_linearizations(
+    story, whole = partial_linearizations(
         sequential_history(*writes, ("cas", [3, 2]), ("read", None, 1)), "cas-register"
     )
-    assert only.illegal_next_ops[0].reason == "returned 1, but the value is 2"
+    for partial in (story, whole):
+        assert partial.illegal_next_ops[0].reason == "returned 1, but the value is 2"
 
 
 def test_cas_chain_may_start_outside_counterexample() -> None:

@@ -59,7 +59,7 @@ def explain_history(model: Any, history: History) -> ExplainedHistory | None:
     result = LinearizabilityChecker(model, imported=True).check(history, UnlimitedBudget())
     if result.verdict != Verdict.INVALID:
         return None
-    anomaly = result.anomalies[0]
+    anomaly = result.anomalies[0].minimal_proof or result.anomalies[0]
     return ExplainedHistory(model, history, anomaly, format_timeline(anomaly, index_calls(history)))
 
 

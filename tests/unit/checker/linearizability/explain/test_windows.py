@@ -112,7 +112,8 @@ class NoisyHistory:
     def explain(self) -> Anomaly:
         result = LinearizabilityChecker(self.model).check(History(self.ops), UnlimitedBudget())
         (anomaly,) = result.anomalies
-        assert anomaly.verified and not anomaly.omitted_op_count and not anomaly.notes
+        proof = anomaly.minimal_proof or anomaly
+        assert proof.verified and not proof.omitted_op_count and not proof.notes
         return anomaly
 
 

@@ -1,0 +1,101 @@
+"""Describe a register's story, and say why the operations that it omits cannot help."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
+from weaklink.checker.linearizability.explain import verify
+from weaklink.checker.linearizability.explain.counterexample import (
+    Counterexample,
+    ViolationExplanation,
+    find_writes_of,
+    observed_values,
+)
+from weaklink.checker.linearizability.explain.messages import generic, phrases, registers
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
+from weaklink.checker.linearizability.explain.story import RegisterStory
+from weaklink.checker.models.base import UNKNOWN
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.history.formatting import format_value
+
+SEARCHED_NOTE = (
+    "No omitted operation could help: a search that could add any of them, each within its own "
+    "interval, found no valid order either."
+)
+
+
+def explain_story(
+    proof: HeadlineContext, story: RegisterStory, last_op: Operation
+) -> tuple[HeadlineContext, str]:
+    """Explain a violation by its story instead of its `proof`.
+
+    Returns:
+        The context with the new explanation, and the sentence about the omitted operations.
+    """
+    model = proof.model
+    explanation = generic.explain_counterexample(
+        proof.history,
+        model,
+        take_prefix(proof.ops, last_op.ret),
+        Counterexample(story.ops, [model.initial()]),
+        last_op,
+        None,
+        proof.explanation.possible_states,
+    )
+    explanation = replace(explanation, edges=_build_edges(explanation, story), verified=True)
+    if len(story.ops) == 1 and not story.candidates:
+        failed_id, _ = phrases.find_failed_write(
+            proof.history, last_op.op_id, observed_values(last_op)[-1]
+        )
+        explanation = replace(explanation, failed_op_id=failed_id)
+    context = replace(proof, explanation=explanation, culprit=last_op)
+
+    if proof.culprit.op_id != last_op.op_id:
+        blamed = registers.blame_older_read(context, last_op)
+        others = [op for op in blamed.ops if op != blamed.culprit]
+        if blamed.culprit and verify.is_nonlinearizable(model, others) is False:
+            blamed = replace(blamed, edges=_keep_one_per_pair([*explanation.edges, *blamed.edges]))
+            return replace(proof, explanation=blamed, culprit=blamed.culprit), SEARCHED_NOTE
+    return context, _describe_omitted_ops(context, story)
+
+
+def _build_edges(
+    explanation: ViolationExplanation, story: RegisterStory
+) -> tuple[DependencyEdge, ...]:
+    """Add an edge from each write to its readers, unless they could have seen another one."""
+    edges = list(explanation.edges)
+    for write, reader in story.reads_from:
+        value = observed_values(reader)[-1]
+        writes = [op for op in find_writes_of(story.ops, value) if op.call < reader.ret]
+        if [op.op_id for op in writes] == [write.op_id]:
+            edges.append(DependencyEdge(write.op_id, reader.op_id, "wr", format_value(value)))
+    return _keep_one_per_pair(edges)
+
+
+def _keep_one_per_pair(edges: list[DependencyEdge]) -> tuple[DependencyEdge, ...]:
+    return tuple({(edge.source, edge.target): edge for edge in edges}.values())
+
+
+def _describe_omitted_ops(context: HeadlineContext, story: RegisterStory) -> str:
+    """Return the reason, which is the search unless the intervals of the writes are enough."""
+    marked = context.culprit
+    shown_ids = {op.op_id for op in story.ops}
+    if any(op.op_id not in shown_ids for op in story.candidates):
+        return SEARCHED_NOTE
+
+    seen = observed_values(marked)[-1]
+    value = format_value(seen)
+    if seen is UNKNOWN:  # A refused compare-and-set that did not report the value.
+        value = f"anything but {format_value(marked.value[0])}"
+    reason = "failed, or was called after the marked operation had returned"
+    if story.newer_op:
+        newer = phrases.describe_op(context.history, story.newer_op)
+        reason = f"returned before {newer} was called, {reason}"
+    fact = f"omitted write of {value} {reason}"
+
+    model = context.model
+    suits_initial = model.step(model.initial(), marked.f, marked.value, marked.result) is not None
+    if story.candidates or (suits_initial and not story.newer_op):
+        return f"{SEARCHED_NOTE} Any {fact}."
+    return f"No omitted operation could help: any {fact}."
