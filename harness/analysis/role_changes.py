@@ -28,7 +28,7 @@ class RoleChange(Struct, frozen=True):
         time_ns: When it was first reported, since the start of the run.
         role: The role, such as "leader", or "member" for a change of membership.
         gained_by: The nodes that took the role, or were added.
-        lost_by: The nodes that were replaced, gave up the role, or were removed.
+        lost_by: The previous holder of the role, or the nodes that were removed.
         description: What happened, with the reason if the system gave one.
     """
 
@@ -145,7 +145,9 @@ def _describe_succession(
 ) -> RoleChange:
     name = _name_node(report, node_kinds)
     replaced = () if predecessor == report.node else (predecessor,)
-    if replaced:
+    if replaced and not report.epoch:  # Without epochs, the predecessor may hold the role too.
+        description = f"{name} became {report.role}"
+    elif replaced:
         description = f"{name} replaced {predecessor} as {report.role}"
     else:
         description = f"{name} became {report.role} again"
