@@ -147,7 +147,7 @@ function drawFaults(drawing, rows) {
 function drawLaneNames({ scene, shapes, labels, lanes, left, right }) {
   for (const lane of new Set(lanes.values())) {
     if (lane.kind === "folded") {
-      const text = `Not involved: ${[...scene.foldedNodes].join(", ")}`;
+      const text = `Folded: ${[...scene.foldedNodes].join(", ")}`;
       labels.place(text, 0, lane.y, [0, right], "soft");
       continue;
     }

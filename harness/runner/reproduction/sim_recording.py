@@ -60,6 +60,8 @@ def record_saved_run(
             raise UserError(mismatch)
 
     def record() -> list[RunNote]:
+        if not saved.results:
+            raise UserError("the run did not finish")
         run = run_and_record(saved.plan, build_test(saved.plan, None), None, stop_if_longer)
         replayed = b"".join(map(encode_jsonl_line, run.history.ops))
         if normalize_events(replayed) != normalize_events(safe_read_bytes(run_dir / HISTORY_FILE)):
