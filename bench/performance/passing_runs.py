@@ -1,6 +1,6 @@
 """Compare the CPU time of passing simulated runs, as `chaos` executes them, with another checkout.
 
-Usage: python -m bench.performance.passing_runs OTHER_CHECKOUT [SEEDS]
+Usage: python -m bench.performance.everyday_commands OTHER_CHECKOUT --only chaos
 
 Each checkout needs its own .venv. The two take turns with the same plan and seed, so that both
 experience the same load on the machine.
@@ -9,14 +9,13 @@ experience the same load on the machine.
 from __future__ import annotations
 
 import subprocess
-import sys
+from collections.abc import Iterator
 from pathlib import Path
-from statistics import median
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 PLANS = ("raft-txn", "demo-craq", "demo-zookeeper")  # The last has an expected anomaly.
-DEFAULT_SEEDS = 20
 WORKER = """
 import sys, time
 from pathlib import Path
@@ -44,6 +43,13 @@ for line in sys.stdin:
 """
 
 
+class PairedTimes(NamedTuple):
+    """The CPU seconds of the same runs in the other checkout and in this one."""
+
+    before: list[float]
+    now: list[float]
+
+
 def start_worker(checkout: Path, directory: str) -> subprocess.Popen[str]:
     """Start a process that runs the plans of `checkout` with its code."""
     return subprocess.Popen(
@@ -62,14 +68,11 @@ def measure_run(worker: subprocess.Popen[str], plan: str, seed: int) -> float:
     return float(worker.stdout.readline())
 
 
-def main() -> None:
-    """Print each plan's CPU time in both checkouts, and the ratios of the paired runs."""
-    if len(sys.argv) < 2:
-        sys.exit(__doc__)
-    seed_count = int(sys.argv[2]) if len(sys.argv) > 2 else DEFAULT_SEEDS
+def compare_passing_runs(other: Path, seed_count: int) -> Iterator[tuple[str, PairedTimes]]:
+    """Yield the name of each plan, with the times of its runs here and in the `other` checkout."""
     with (
         TemporaryDirectory() as directory,
-        start_worker(Path(sys.argv[1]).resolve(), directory) as baseline,
+        start_worker(other, directory) as baseline,
         start_worker(CHECKOUT, directory) as current,
     ):
         for plan in PLANS:
@@ -81,12 +84,4 @@ def main() -> None:
                 workers.reverse()
                 for worker in workers:
                     times[worker].append(measure_run(worker, plan, seed))
-            ratios = [new / old for old, new in zip(times[baseline], times[current], strict=True)]
-            print(
-                f"{plan}: {sum(times[baseline]):.2f} s before, {sum(times[current]):.2f} s now, "
-                f"median ratio {median(ratios):.3f} ({min(ratios):.2f} to {max(ratios):.2f})"
-            )
-
-
-if __name__ == "__main__":
-    main()
+            yield plan, PairedTimes(times[baseline], times[current])
