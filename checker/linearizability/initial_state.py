@@ -8,7 +8,6 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models import MODELS
 from weaklink.checker.models.base import (
     MODEL_MEMBERS,
@@ -194,6 +193,8 @@ def initial_value_hints(
         for earlier in earlier_ops
     ):
         return []  # This avoids checking a long history again.
+
+    from weaklink.checker.linearizability.checker import LinearizabilityChecker
 
     prefix = History([history.ops[i] for i in range(end + 1)], is_timed=history.is_timed)
     initial = _guess_initial_value(prefix, name, op, history.ops[end].value)

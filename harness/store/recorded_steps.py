@@ -172,7 +172,7 @@ class ValueFormatter:
             return pluralize(value, "item")
         if isinstance(value, bytes):
             return f"{len(value)} bytes"
-        if value is None or isinstance(value, str | int | float):
+        if value is None or isinstance(value, (str, int, float)):
             return _shorten(self.redact(str(value)), MAX_STRING_WIDTH) or '""'
         if isinstance(value, Struct):
             return self._format_struct(value, depth, brief)

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from random import Random
-from types import CodeType, FrameType
+from types import CodeType, FrameType, NoneType
 from typing import Any
 
 from msgspec import Struct
@@ -19,6 +19,7 @@ from weaklink.harness.store.recorded_steps import CollectionSize, RecordedStep
 MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
 MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.
 _IMMUTABLE_TYPES = (int, str, float, bytes, tuple, frozenset)
+_COMMON_IMMUTABLE_TYPES = frozenset({*_IMMUTABLE_TYPES, bool, NoneType})
 _COUNTED_TYPES = (list, deque, array, set)
 
 FieldSnapshot = dict[str, Any]  # Values by field path, such as ".raft.log.base".
@@ -82,11 +83,14 @@ def snapshot_fields(machine: Any) -> FieldSnapshot:
     queue = deque([("", machine, 0)] if machine is not None else [])
     while queue:
         path, obj, depth = queue.popleft()
+        is_dict = type(obj) is dict
         for name, value in _list_attributes(obj):
-            if callable(value):
+            field_path = f"{path}[{name}]" if is_dict else f"{path}.{name}"
+            if type(value) in _COMMON_IMMUTABLE_TYPES:  # A shortcut for most fields.
+                fields[field_path] = value
+            elif callable(value):
                 continue
-            field_path = f"{path}[{name}]" if type(obj) is dict else f"{path}.{name}"
-            if value is None or isinstance(value, _IMMUTABLE_TYPES):
+            elif isinstance(value, _IMMUTABLE_TYPES):
                 fields[field_path] = value
             elif isinstance(value, Struct) and value.__struct_config__.frozen:
                 fields[field_path] = value

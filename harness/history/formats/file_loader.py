@@ -2,6 +2,7 @@
 
 This module detects a file's format, and calls the loader for that format. Entries with Jepsen's
 fields are read directly. Anything else becomes a table, so all formats share one mapping.
+The loaders of EDN and of tables are large, so they are imported only for files that need them.
 
 Jepsen's semantics apply: a failed operation did not take effect and implies nothing else, and an
 operation without a completion may have taken effect.
@@ -12,6 +13,7 @@ from __future__ import annotations
 import re
 from functools import partial
 from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
 
 from msgspec.structs import astuple, replace
 
@@ -25,7 +27,6 @@ from weaklink.harness.history.formats.compression import (
     is_archive,
     read_archive,
 )
-from weaklink.harness.history.formats.edn_loader import iter_edn_rows, load_edn, map_edn_fields
 from weaklink.harness.history.formats.general_loader import (
     DETAIL_FIELDS,
     event_to_fields,
@@ -53,11 +54,13 @@ from weaklink.harness.history.formats.tabular.csv_reader import (
     is_csv,
     read_csv,
 )
-from weaklink.harness.history.formats.tabular.events import TableEvents
 from weaklink.harness.history.formats.tabular.record_reader import has_jepsen_fields, read_records
 from weaklink.harness.history.formats.text_encoding import to_utf8
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import History, is_large_file, try_build_columnar
+
+if TYPE_CHECKING:
+    from weaklink.harness.history.formats.tabular.events import TableEvents
 
 FORMATS = ("jsonl", "edn", "log", "csv")
 _SPANS_FILE_START = re.compile(
@@ -164,6 +167,8 @@ def _parse_history(
         events = _read_table(data, source, format, mapping, split_key)
         return _build_history(events, source, split_key=split_key, is_large=is_large_file(data))
     if format == "edn":
+        from weaklink.harness.history.formats.edn_loader import iter_edn_rows, load_edn
+
         history = apply_mapping(load_edn(data, source, split_key), mapping, source)
         require_value_field(history, iter_edn_rows(data, source), source)
         reject_misnamed_results(data, source, format)
@@ -182,6 +187,8 @@ def _needs_table(data: bytes, source: str, format: str, mapping: ColumnMapping) 
     if format == "csv" or not mapping.only_renames_operations:
         return True
     if format == "edn":
+        from weaklink.harness.history.formats.edn_loader import iter_edn_rows
+
         return not has_jepsen_fields(record for _, record in iter_edn_rows(data, source))
     return not has_jepsen_fields(iter_first_records(data))
 
@@ -189,7 +196,11 @@ def _needs_table(data: bytes, source: str, format: str, mapping: ColumnMapping) 
 def _read_table(
     data: bytes, source: str, format: str, mapping: ColumnMapping, split_key: bool
 ) -> TableEvents:
+    from weaklink.harness.history.formats.tabular.events import TableEvents
+
     if format == "edn":
+        from weaklink.harness.history.formats.edn_loader import map_edn_fields
+
         return map_edn_fields(data, source, mapping, split_key)
     if format == "csv":
         table = read_csv(data, source)
@@ -216,6 +227,8 @@ def apply_mapping(history: History, mapping: ColumnMapping, source: str) -> Hist
     """Apply `--columns` to a history that was read with Jepsen's fields. Raises HistoryError."""
     if mapping.only_renames_operations:
         return _rename_operations(history, mapping, source)
+    from weaklink.harness.history.formats.tabular.events import TableEvents
+
     rows = []
     for position, op in enumerate(history):
         fields = event_to_fields(astuple(op))

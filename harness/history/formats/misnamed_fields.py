@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.edn_loader import iter_edn_rows
 from weaklink.harness.history.formats.json_loader import (
     HEAD_BYTES,
     JSON_ARRAY_START,
@@ -79,6 +78,8 @@ def _iter_rows(data: bytes, source: str, format: str) -> Iterator[EventRow]:
     """Yield rows until the first error. The loader does not validate unknown fields."""
     with suppress(HistoryError):
         if format == "edn":
+            from weaklink.harness.history.formats.edn_loader import iter_edn_rows
+
             yield from iter_edn_rows(data, source, _RESULT_FIELDS)
         else:
             yield from iter_json_rows(data, source)

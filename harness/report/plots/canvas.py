@@ -16,7 +16,6 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.report.plots.font_metrics import UNITS_PER_EM, WIDTHS_BY_WEIGHT
 from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, TEXT_COLOR
-from weaklink.harness.store.run_directory import write_atomic
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -32,6 +31,7 @@ _RC_PARAMS = {
     "svg.hashsalt": "weaklink",
     "text.parse_math": False,  # Values may contain dollar signs.
     "text.usetex": False,  # A matplotlibrc in the working directory must not run LaTeX.
+    "text.hinting": "no_hinting",  # Hinting is slow, and departs from `measure_text`.
     "font.family": ["DejaVu Sans"],
     "font.size": 9.0,
     "text.color": TEXT_COLOR,
@@ -59,6 +59,8 @@ def use_plot_style() -> Iterator[None]:
 
 def save_figure(figure: Figure, path: Path, *, png: bool = False) -> None:
     """Save a figure as SVG at `path`, and as PNG with the same stem if `png` is true."""
+    from weaklink.harness.store.run_directory import write_atomic  # `check` needs no store.
+
     buffer = BytesIO()
     figure.savefig(buffer, format="svg", metadata=_SVG_METADATA)
     write_atomic(path, buffer.getvalue())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping, Sequence
 from itertools import combinations, pairwise, permutations, product
 from math import ceil, dist, hypot
@@ -82,23 +83,30 @@ def find_shortest_cycle(anomaly: Anomaly) -> list[int]:
 
     A cycle through the violating operation is preferred. The earliest invocation comes first.
     """
-    import networkx as nx
-
-    graph = anomaly.graph
-    cycles = []
-    for start in sorted({anomaly.violating_op, *anomaly.counterexample}):
-        if start not in graph:
-            continue
-        cycles += [
-            nx.shortest_path(graph, successor, start)
-            for successor in sorted(graph.successors(start))
-            if nx.has_path(graph, successor, start)
-        ]
+    successors: dict[int, set[int]] = {}
+    for edge in anomaly.edges:
+        successors.setdefault(edge.source, set()).add(edge.target)
+    starts = sorted({anomaly.violating_op, *anomaly.counterexample})
+    cycles = [cycle for start in starts if (cycle := _find_cycle_through(start, successors))]
     if not cycles:
         return []
     shortest = min(cycles, key=lambda c: (anomaly.violating_op not in c, len(c)))
     rotation = shortest.index(min(shortest))
     return list(shortest[rotation:] + shortest[:rotation])
+
+
+def _find_cycle_through(start: int, successors: Mapping[int, set[int]]) -> list[int]:
+    """Search breadth-first for a cycle. Importing NetworkX would take as long as a whole plot."""
+    paths = deque([[start]])
+    visited = {start}
+    while paths:
+        path = paths.popleft()
+        targets = successors.get(path[-1], set())
+        if start in targets:
+            return path
+        paths.extend([*path, target] for target in sorted(targets - visited))
+        visited |= targets
+    return []
 
 
 def select_graph_nodes(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:

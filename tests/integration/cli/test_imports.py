@@ -24,6 +24,10 @@ PLAN_MACHINERY = {
     "weaklink.workloads",
 }
 PROCESS_MACHINERY = {"asyncio", "httpx", "weaklink.harness.drivers.live.driver"}
+OTHER_FORMATS = {
+    "weaklink.harness.history.formats.edn_loader",
+    "weaklink.harness.history.formats.tabular.events",
+}
 OTHER_WORKLOADS = {"weaklink.workloads.kafka", "weaklink.checker.transactions"}
 # The modules for external programs and applications, as patterns of their names below `weaklink`.
 APPLICATION_MODULES = (
@@ -75,9 +79,19 @@ def list_imports(code: str, directory: Path, *arguments: str) -> set[str]:
         ("--version", {"msgspec", "weaklink.checker", *PLAN_MACHINERY, *PROCESS_MACHINERY}),
         (
             "check history.jsonl --model cas-register",
-            {"multiprocessing", "weaklink.harness.report", *PLAN_MACHINERY, *PROCESS_MACHINERY},
+            {
+                "multiprocessing",
+                "weaklink.harness.report",
+                *OTHER_FORMATS,
+                *PLAN_MACHINERY,
+                *PROCESS_MACHINERY,
+            },
         ),
-        ("run plan.yaml", {*OTHER_WORKLOADS, *PROCESS_MACHINERY}),
+        (
+            "list",
+            {"weaklink.checker.linearizability.checker", *OTHER_WORKLOADS, *PROCESS_MACHINERY},
+        ),
+        ("run plan.yaml --plot", {*OTHER_WORKLOADS, *PROCESS_MACHINERY}),
     ],
 )
 def test_command_imports_only_what_it_needs(
@@ -89,6 +103,21 @@ def test_command_imports_only_what_it_needs(
     )
     code = "from weaklink.harness.cli.main import main; assert main() == 0"
     assert list_imports(code, tmp_path, *command.split()) & (unwanted | LARGE_LIBRARIES) == set()
+
+
+def test_counterexample_is_printed_without_plans_or_plotting_libraries(tmp_path: Path) -> None:
+    wrong_read = HISTORY.replace("write", "read").replace("1", "2")
+    (tmp_path / "history.jsonl").write_text(HISTORY + wrong_read)
+    # With its output redirected, the check runs in this process and not in a child.
+    code = """
+import contextlib, io
+from weaklink.harness.cli.main import main
+with contextlib.redirect_stdout(io.StringIO()):
+    assert main() == 1
+"""
+    modules = list_imports(code, tmp_path, "check", "history.jsonl", "--model", "cas-register")
+    assert "weaklink.harness.report.ascii_timeline" in modules
+    assert modules & (PLAN_MACHINERY | OTHER_FORMATS | LARGE_LIBRARIES) == set()
 
 
 def find_application_modules(modules: set[str]) -> set[str]:
@@ -120,6 +149,7 @@ def test_run_of_bundled_plan_imports_no_application_testing(
     code = f"from weaklink.harness.cli.main import main; assert main() == {exit_code}"
     modules = list_imports(code, tmp_path, "run", *arguments.split())
     assert find_application_modules(modules) <= SHARED_DECLARATIONS
+    assert "networkx" not in modules
 
 
 def test_no_plan_of_a_bundled_system_is_built_with_application_testing(tmp_path: Path) -> None:

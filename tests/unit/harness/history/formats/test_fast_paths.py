@@ -21,7 +21,7 @@ from tests.support.history_files import (
 from tests.support.seeds import Seeds
 from weaklink.checker.linearizability.encode.op_classes import identify_value
 from weaklink.harness.base.errors import SourceLocation
-from weaklink.harness.history.formats import edn_history, edn_loader, file_loader
+from weaklink.harness.history.formats import edn_history, edn_loader
 from weaklink.harness.history.formats.cell_kernels import read_common_cell
 from weaklink.harness.history.formats.edn import EdnReader
 from weaklink.harness.history.formats.edn_values import NotationTable
@@ -74,10 +74,7 @@ def test_generated_and_mutated_files_load_as_with_the_reference(format: str, see
         text = GENERATORS[format](rng)
         text = mutate_text(text, rng) if seed % 2 else text
         options = rng.choice([{}, {}, {"split_key": True}, {"columns": "f.read=write"}])
-        with (
-            patch.object(edn_loader, "iter_edn_rows", parse_without_scanner),
-            patch.object(file_loader, "iter_edn_rows", parse_without_scanner),
-        ):
+        with patch.object(edn_loader, "iter_edn_rows", parse_without_scanner):
             expected = describe_loaded(load_text(text, format, is_columnar=False, **options))
         for is_columnar in (False, True):
             actual = load_text(text, format, is_columnar=is_columnar, **options)
