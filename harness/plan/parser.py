@@ -93,9 +93,7 @@ def read_plan(
     Raises:
         PlanError: If the file or the top level of the plan is invalid.
     """
-    if cells := expand_matrix(path, overrides, environ=environ):
-        overrides = [*overrides, *cells[0].selectors]
-    return PlanDraft(path, overrides, environ).parse().require_valid()
+    return PlanDraft(path, overrides, environ, first_cell=True).parse().require_valid()
 
 
 def expand_matrix(
@@ -162,6 +160,7 @@ class PlanDraft:
         overrides: Changes such as "system.bug=x", applied in order.
         environ: The values for `${NAME}`. By default, the environment of this process.
         text: YAML to read in place of the file's content.
+        first_cell: Whether to select the first cell of a matrix, if the overrides leave several.
 
     Raises:
         PlanError: If the source is not a YAML mapping at all, or if it has a matrix of which the
@@ -175,6 +174,7 @@ class PlanDraft:
         environ: Mapping[str, str] | None = None,
         *,
         text: str = "",
+        first_cell: bool = False,
     ) -> None:
         self._environ = os.environ if environ is None else environ
         self._issues: list[ValidationIssue] = []
@@ -183,9 +183,12 @@ class PlanDraft:
         self._include_system_file()
 
         changes = list(map(_as_override, overrides))
+        has_matrix = "matrix" in self.tree.value or any(map(_edits_matrix, changes))
+        if has_matrix and first_cell and (cells := expand_matrix(source, changes, environ=environ)):
+            changes += cells[0].selectors
         self._cell = tuple(change for change in changes if change.label)
         self._matrix_display = MatrixDisplay()
-        if self._cell or "matrix" in self.tree.value or any(map(_edits_matrix, changes)):
+        if self._cell or has_matrix:
             self._apply_cell(changes)
         else:
             self.apply_overrides(changes)

@@ -13,9 +13,8 @@ from functools import lru_cache
 import yaml
 
 _MAX_NATIVE_DEPTH = 100
-# The parsers differ on tabs, byte order marks, tags, directives, question marks in a flow
-# collection, and a comment directly after the header of a block scalar.
-_DISPUTED_SYNTAX = re.compile(r"[\t\ufeff!?]|^%|[|>][-+\d]*#", re.MULTILINE)
+_MAX_SCANNED_LENGTH = 10_000  # Scanning nested brackets takes quadratic time.
+_BLOCK_HEADER_WITH_COMMENT = re.compile(r"[|>][-+\d]*#")
 
 if yaml.__with_libyaml__:
 
@@ -43,7 +42,26 @@ def compose_document(text: str) -> yaml.Node | None:
         yaml.YAMLError: If the text is not a single YAML document.
         RecursionError: If it is nested too deeply.
     """
-    if yaml.__with_libyaml__ and not _DISPUTED_SYNTAX.search(text):
-        with suppress(yaml.YAMLError, RecursionError, UnicodeError):
+    with suppress(yaml.YAMLError, RecursionError, UnicodeError):
+        if yaml.__with_libyaml__ and not _has_disputed_syntax(text):
             return _NativeLoader(text).get_single_node()
     return yaml.SafeLoader(text).get_single_node()
+
+
+def _has_disputed_syntax(text: str) -> bool:
+    """Return whether the two parsers might read `text` differently.
+
+    They differ on tabs, byte order marks, directives, a comment directly after the header of a
+    block scalar, tags, and question marks. The last two mean nothing in quotes or in a block.
+    """
+    if "\t" in text or "\ufeff" in text or "\n%" in f"\n{text}":
+        return True
+    if _BLOCK_HEADER_WITH_COMMENT.search(text):
+        return True
+    unquoted_marks = text.count("!") + text.count("?")
+    if unquoted_marks and len(text) < _MAX_SCANNED_LENGTH:
+        for token in yaml.scan(text, yaml.CSafeLoader):
+            if isinstance(token, yaml.ScalarToken) and not token.plain:
+                quoted = text[token.start_mark.index : token.end_mark.index]
+                unquoted_marks -= quoted.count("!") + quoted.count("?")
+    return unquoted_marks > 0

@@ -30,6 +30,7 @@ OUT_OF_RANGE_MESSAGE = "expected a finite number below 1e300"
 MAX_DEPTH = 50  # The maximum nesting of mappings and lists.
 TOO_DEEP_MESSAGE = f"lists and mappings are nested more than {MAX_DEPTH} deep"
 _SURROGATE = re.compile("[\ud800-\udfff]")  # Half of a UTF-16 surrogate pair.
+_STRING_TAG = "tag:yaml.org,2002:str"
 _TIMESTAMP_TAG = "tag:yaml.org,2002:timestamp"
 _NUMBER_TAGS = ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
 _SEXAGESIMAL_OR_OCTAL = re.compile(r".*:|[-+]?0\d")  # YAML 1.1 reads 1:30 as 90, and 010 as 8.
@@ -79,6 +80,8 @@ class PlanNode(Struct):
 
     def child(self, key: str | int) -> PlanNode | None:
         """Return the entry with this key or index, if there is one."""
+        if isinstance(self.value, dict):
+            return self.value.get(str(key))
         return next(
             (node for child_key, node in self.children() if str(child_key) == str(key)), None
         )
@@ -612,6 +615,8 @@ class _TreeBuilder:
                     self.enter(source, location)  # The source may have merge keys too.
                     merged += self.resolve_entries(source, field, location)
                     self.ancestor_ids.pop()
+        if not merged:
+            return own
         names = {key.value for key, _ in own if isinstance(key, yaml.ScalarNode)}
         return own + [(key, value) for key, value in merged if key.value not in names]
 
@@ -639,6 +644,8 @@ class _TreeBuilder:
         if text != node.value and not node.style:
             resolve: Callable[..., str] = self.loader.resolve
             tag = resolve(yaml.ScalarNode, text, (True, False))
+        if tag == _STRING_TAG:  # The most common case needs no conversion.
+            return PlanNode(text, location, source_text, spelling=text)
         if tag == _TIMESTAMP_TAG or (tag in _NUMBER_TAGS and _SEXAGESIMAL_OR_OCTAL.match(text)):
             return PlanNode(text, location, source_text)
         try:
@@ -653,6 +660,8 @@ class _TreeBuilder:
 
     def expand_variables(self, text: str, field: str, location: SourceLocation) -> str:
         """Replace each `${NAME}` in `text` from the environment, and report unset variables."""
+        if "$" not in text:
+            return text
 
         def substitute(match: re.Match[str]) -> str:
             if match["escaped"]:

@@ -51,7 +51,7 @@ NEEDS_COMPILED_KERNELS = pytest.mark.skipif(
 )
 if not are_kernels_compiled():
     os.environ["WEAKLINK_NATIVE"] = "no"  # Keeps the note about that out of the commands' output.
-# Few tests read the timeline, latency and rate plots, which take seconds. Those pass `--plot`.
+# Few tests read the timeline, latency and rate plots. Those pass `--plot`.
 os.environ["WEAKLINK_PLOT"] = "no"
 # These change what commands save.
 for variable in ("GITHUB_RUN_ID", "GITHUB_RUN_ATTEMPT", "WEAKLINK_SESSION"):

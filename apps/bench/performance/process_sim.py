@@ -71,7 +71,7 @@ class ExampleDirectory:
         self._weaklink = bin_dir / "weaklink"
         self._environment = {
             **os.environ,
-            "WEAKLINK_PLOT": "no",  # Measure the simulator, and not Matplotlib.
+            "WEAKLINK_PLOT": "no",  # Measure the simulator, and not the plots.
             "PATH": f"{bin_dir}{os.pathsep}{os.environ['PATH']}",
             "PYTHONDONTWRITEBYTECODE": "",
             "BUG": "",

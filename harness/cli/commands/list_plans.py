@@ -15,7 +15,7 @@ from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.parser import expand_matrix, read_plan
 from weaklink.harness.plan.schema import NO_WORKLOAD, Plan
 from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_info import list_component_names, list_validation_notes
+from weaklink.harness.runner.plans.component_names import list_component_names
 
 
 def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
@@ -27,9 +27,10 @@ def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
     """
     lines = []
     for root in plan_loader.plan_search_roots() if directory is None else [directory]:
-        if not words and not plan_loader.list_plans_recursively(root):
+        plan_dirs = plan_loader.list_plan_directories(root)
+        if not words and not any(map(plan_loader.list_plans_in, plan_dirs)):
             lines += [f"plans in {root}/:", "  none"]
-        for plan_dir in plan_loader.list_plan_directories(root):
+        for plan_dir in plan_dirs:
             lines += _format_plans(plan_dir, words)
     for kind, names in list_component_names():
         if matches := [name for name in names if _matches(f"{kind} {name}", words)]:
@@ -52,7 +53,7 @@ def _format_plans(directory: Path, words: Sequence[str]) -> list[str]:
     for path in plan_loader.list_plans_in(directory):
         try:
             plan = read_plan(path)
-            cells = expand_matrix(path)
+            cells = expand_matrix(path) if plan.cell else []
         except PlanError as error:
             summary = f"invalid: {error.issues[0]}"
             components = []
@@ -91,6 +92,8 @@ def validate_plans(
     Raises:
         PlanError: With all problems in all plans.
     """
+    from weaklink.harness.runner.plans.plan_info import list_validation_notes
+
     plans = plan_loader.load_plans_or_systems(names, overrides)
     for _, group in groupby(plans, key=lambda plan: plan.path):
         cells = list(group)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 
 from weaklink.harness.base.durations import Nanos
@@ -88,20 +88,3 @@ def list_validation_notes(plan: Plan) -> Iterator[str]:
     names = [component.name for component in (plan.system, plan.workload, *plan.nemesis)]
     for name in filter(is_import_path, (*names, *plan.checkers)):
         yield f"{name} and its options are validated only when the plan runs"
-
-
-def list_component_names() -> Iterable[tuple[str, list[str]]]:
-    """Yield a category, such as "systems" or "faults", with the names available in it."""
-    from weaklink import checker, nemesis, systems, workloads
-    from weaklink.checker.lookup import list_model_names
-
-    yield "systems", list(systems.REGISTRY)
-    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
-    yield "workloads", list(workloads.REGISTRY)
-    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
-        general = workloads.REGISTRY.import_paths  # Looking up a workload would import it.
-        names = [name for name, path in factories.import_paths.items() if path != general.get(name)]
-        yield f"workloads of {system}", names
-    yield "faults", list(nemesis.REGISTRY)
-    yield "checkers", ["linearizable", *checker.REGISTRY]
-    yield "models", list_model_names()

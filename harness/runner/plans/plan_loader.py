@@ -1,10 +1,13 @@
-"""Resolve command-line arguments to validated plans and to run directories."""
+"""Resolve command-line arguments to validated plans and to run directories.
+
+`weaklink list` only finds plans, so the functions that build them import `building` themselves.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Struct
 
@@ -19,13 +22,11 @@ from weaklink.harness.plan.parser import PlanDraft, PlanSource, expand_matrix, r
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride, list_top_level_keys
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
-from weaklink.harness.runner.building.libraries import require_plan_libraries
-from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.system_config import locate_errors
 from weaklink.harness.store.file_ownership import is_results_directory
 from weaklink.systems import get_system_traits
+
+if TYPE_CHECKING:
+    from weaklink.harness.runner.building.plan_builder import BuiltPlan
 
 T = TypeVar("T")
 SourceT = TypeVar("SourceT", bound=PlanSource)
@@ -121,6 +122,8 @@ def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
     Raises:
         PlanError: With the problems of all the plans.
     """
+    from weaklink.harness.runner.building.build import load_plan
+
     return _load_each(names, overrides, load_plan)
 
 
@@ -134,6 +137,10 @@ def load_plans_or_systems(names: Sequence[str], overrides: PlanOverrides) -> lis
 
 
 def _load_plan_or_system(path: Path, overrides: Sequence[str | FieldOverride]) -> Plan:
+    from weaklink.harness.runner.building.build import load_plan
+    from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+    from weaklink.harness.runner.building.system_config import locate_errors
+
     draft = PlanDraft(path, overrides)
     if not draft.tree.child("workload"):
         draft.keep_only_system()
@@ -153,6 +160,9 @@ def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPla
         UserError: If a plan is missing or invalid.
         InfrastructureError: If a plan needs a library that is not installed.
     """
+    from weaklink.harness.runner.building.build import load_built_plan
+    from weaklink.harness.runner.building.libraries import require_plan_libraries
+
     plans = _load_each(names, overrides, load_built_plan)
     for built in plans:
         require_plan_libraries(built.plan, built.system)

@@ -89,7 +89,12 @@ def list_imports(code: str, directory: Path, *arguments: str) -> set[str]:
         ),
         (
             "list",
-            {"weaklink.checker.linearizability.checker", *OTHER_WORKLOADS, *PROCESS_MACHINERY},
+            {
+                "weaklink.checker.linearizability.checker",
+                "weaklink.harness.runner.building",
+                *OTHER_WORKLOADS,
+                *PROCESS_MACHINERY,
+            },
         ),
         ("run plan.yaml --plot", {*OTHER_WORKLOADS, *PROCESS_MACHINERY}),
     ],

@@ -1,0 +1,22 @@
+"""List the built-in components that a plan can name, without importing them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from weaklink import checker, nemesis, systems, workloads
+from weaklink.checker.lookup import list_model_names
+
+
+def list_component_names() -> Iterable[tuple[str, list[str]]]:
+    """Yield a category, such as "systems" or "faults", with the names available in it."""
+    yield "systems", list(systems.REGISTRY)
+    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
+    yield "workloads", list(workloads.REGISTRY)
+    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
+        general = workloads.REGISTRY.import_paths  # Looking up a workload would import it.
+        names = [name for name, path in factories.import_paths.items() if path != general.get(name)]
+        yield f"workloads of {system}", names
+    yield "faults", list(nemesis.REGISTRY)
+    yield "checkers", ["linearizable", *checker.REGISTRY]
+    yield "models", list_model_names()
