@@ -480,8 +480,11 @@ class RecoveryAnalysis:
                 for node, turn in group_by(served, lambda attempt: attempt.node).items()
             }
             for attempt in sent:
+                if attempt.served or not turns:
+                    kept.append(attempt)
+                    continue
                 serving = [node for node, turn in turns.items() if attempt.invoke.time in turn]
-                if attempt.served or not turns or attempt.node in (serving or turns):
+                if attempt.node in (serving or turns):
                     kept.append(attempt)
         return sorted(kept, key=lambda attempt: attempt.invoke.time)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from itertools import pairwise
 from math import inf
+from operator import attrgetter
 
 from msgspec import UNSET, Struct
 
@@ -103,6 +103,8 @@ def find_longest_failure_series(
     for call in sorted(calls, key=lambda call: call.end_time):
         op = call.completion
         if op is None or op.time < since or not was_sent(op):
+            continue
+        if not current and is_served(op):  # There is no series that it could end.
             continue
         scopes = [f"`{classify_operation(call.invoke)}`"]
         if op.key is not UNSET:
@@ -245,12 +247,16 @@ def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outag
     """
     first = bisect_left(outages, start, key=lambda o: o.end)
     stop = bisect_left(outages, end, key=lambda o: o.start)
-    overlapping = [
-        o
-        for o in outages[first:stop]
-        if OVERLAP_DIVISOR * (min(o.end, end) - max(o.start, start)) >= o.length
-    ]
-    return max(overlapping, key=lambda o: o.length, default=Outage(start, start))
+    longest = None
+    longest_length = -1
+    for outage in outages[first:stop]:
+        length = outage.length
+        if length > longest_length:
+            overlap = min(outage.end, end) - max(outage.start, start)
+            if OVERLAP_DIVISOR * overlap >= length:
+                longest = outage
+                longest_length = length
+    return longest or Outage(start, start)
 
 
 class FaultImpact(Struct, frozen=True):
@@ -290,11 +296,8 @@ def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> lis
 def _client_ops_by_time(history: History) -> list[Op]:
     """Return the clients' invocations and completions, sorted by time."""
     ops = [op for op in history.ops if type(op.process) is int]
-    # Other tools may not sort by time.
-    if any(later.time < op.time for op, later in pairwise(ops)):
-        ops.sort(key=lambda op: op.time)
-    return ops
+    return sorted(ops, key=attrgetter("time"))  # Other tools may not sort by time.
 
 
 def _history_end(history: History) -> Nanos:
-    return max((op.time for op in history.ops), default=0)
+    return max(history.times, default=0)

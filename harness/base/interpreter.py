@@ -16,7 +16,7 @@ def tune_interpreter() -> None:
     # Weaklink uses no linear algebra. Importing NumPy would start a spinning thread for each CPU.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     # Modules and histories are long-lived, so frequent collections would find little garbage.
-    gc.set_threshold(100_000, 20, 4)
+    gc.set_threshold(20_000, 20, 20)
     # Otherwise the interpreter traverses all objects several times while it exits.
     atexit.register(gc.freeze)
     skip_httpx_command_line()

@@ -88,7 +88,7 @@ def is_answer(completion: Op) -> bool:
 
 def was_sent(completion: Op) -> bool:
     """Return False if the client skipped the request, for example because it held no lock."""
-    return bool(completion.code != "not-sent")
+    return completion.error is UNSET or completion.code != "not-sent"
 
 
 def was_answered(completion: Op) -> bool:

@@ -66,17 +66,20 @@ class AfterFirstResponse(Struct, frozen=True):
             if ctx.time < self.timeout:
                 return Pending(self.timeout), self
             return replace(self, origin=ctx.time).op(ctx)
-        step = self.inner.op(replace(ctx, time=ctx.time - self.origin if self.has_started else 0))
+        now = ctx.time - self.origin if self.has_started else 0
+        step = self.inner.op(ctx if now == ctx.time else replace(ctx, time=now))
         if step is None:
             return None
         result, inner = step
-        started = replace(self, inner=inner, has_started=True)
+        started = self
+        if inner is not self.inner or not self.has_started:
+            started = replace(self, inner=inner, has_started=True)
         if not isinstance(result, Pending):
             return replace(result, time=ctx.time), started
         wake_at = min(result.at + self.origin, FOREVER)
         if not self.has_started and wake_at <= ctx.time:
             return started.op(ctx)
-        return replace(result, at=wake_at), started
+        return Pending(wake_at, result.is_firm), started
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Forward a history event to the wrapped generator, and return the updated generator.

@@ -281,8 +281,7 @@ def format_value(item: Any, max_width: int = 40) -> str:
     if type(item) is int:  # The most common case.
         return truncate_end(str(item), max_width)
     if isinstance(item, UnquotedText):
-        text = sanitize_line(item) or '""'
-        return text if len(text) <= max_width else "..." + text[3 - max_width :]
+        return format_unquoted(item, max_width)
     try:
         text = strip_control_chars(_JSON_ENCODER.encode(to_json_data(item)))
     except (TypeError, ValueError):
@@ -299,7 +298,10 @@ def format_value(item: Any, max_width: int = 40) -> str:
 
 def format_unquoted(item: Any, max_width: int = 28) -> str:
     """Format a value like `format_value`, but without quotes around a string."""
-    return format_value(UnquotedText(item) if isinstance(item, str) else item, max_width)
+    if not isinstance(item, str):
+        return format_value(item, max_width)
+    text = sanitize_line(item) or '""'
+    return text if len(text) <= max_width else "..." + text[3 - max_width :]
 
 
 def format_op_error(item: Any, max_width: int) -> str:

@@ -94,7 +94,7 @@ class Op(Struct, frozen=True, gc=False):
     @property
     def code(self) -> Any:
         """The error code, such as "timeout", without its detail. None if there is no error."""
-        return error_code(self.error)
+        return None if self.error is UNSET else error_code(self.error)
 
 
 _FAILED_INDEX_PREFIX = "operation "  # Part of the history format: it must not be reworded.

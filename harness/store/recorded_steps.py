@@ -39,6 +39,7 @@ MAX_STRING_WIDTH = 60
 MAX_BRIEF_WIDTH = 200
 MAX_STATE_WIDTH = 40
 MAX_STATE_FIELDS = 32
+_SCALAR_TYPES = frozenset({str, int, bool, type(None)})
 _SUBSCRIPT = re.compile(r"\[.*?\]")  # The key in a field's name.
 
 
@@ -117,6 +118,8 @@ class ValueFormatter:
         >>> formatter.format({"b", "a"}), formatter.format(CollectionSize(2))
         ('{a, b}', '2 items')
         """
+        if type(value) in _SCALAR_TYPES:  # The most common case.
+            return _shorten(self._format_scalar(value), max_width)
         for depth in (MAX_NESTING, 3, 2, 1):  # Show fewer levels until the text fits.
             if isinstance(value, Struct):
                 fields = self._format_fields(_list_fields(value), depth, brief)
@@ -154,6 +157,9 @@ class ValueFormatter:
             for name, value in islice(fields.items(), MAX_STATE_FIELDS)
         }
 
+    def _format_scalar(self, value: object) -> str:
+        return _shorten(self.redact(str(value)), MAX_STRING_WIDTH) or '""'
+
     def _format_fields(self, fields: Mapping[str, Any], depth: int, brief: bool) -> str:
         if depth <= 0:
             return "…"
@@ -173,7 +179,7 @@ class ValueFormatter:
         if isinstance(value, bytes):
             return f"{len(value)} bytes"
         if value is None or isinstance(value, (str, int, float)):
-            return _shorten(self.redact(str(value)), MAX_STRING_WIDTH) or '""'
+            return self._format_scalar(value)
         if isinstance(value, Struct):
             return self._format_struct(value, depth, brief)
         if isinstance(value, Mapping):
@@ -182,9 +188,9 @@ class ValueFormatter:
             if len(value) > len(pairs):
                 pairs.append(f"… {len(value) - len(pairs)} more")
             return "{" + ", ".join(pairs) + "}"
-        if isinstance(value, set | frozenset):
+        if isinstance(value, (set, frozenset)):
             return "{" + ", ".join(sorted(map(format_item, value))) + "}"
-        if not isinstance(value, list | tuple):
+        if not isinstance(value, (list, tuple)):
             return type(value).__name__
         if len(value) > MAX_ITEMS + 1 or (len(value) > 2 and isinstance(value[0], Struct)):
             return f"[{format_item(value[0])}, … {len(value) - 2} more, {format_item(value[-1])}]"
@@ -302,7 +308,7 @@ def _list_fields(value: Struct) -> dict[str, Any]:
 
 
 def _holds_struct(value: Any) -> bool:
-    if isinstance(value, list | tuple) and value:
+    if isinstance(value, (list, tuple)) and value:
         return isinstance(value[0], Struct)
     return isinstance(value, Struct)
 

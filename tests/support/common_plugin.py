@@ -150,8 +150,6 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
         return ((index, item, fn(item)) for index, item in enumerate(items))
 
     monkeypatch.setattr(
-        "weaklink.harness.runner.executors.execution.poll_unordered", run_sequentially
+        "weaklink.harness.runner.executors.process_pool.poll_unordered", run_sequentially
     )
-    for module in ("search.shrink", "runner.executors.subprocess_run"):
-        monkeypatch.setattr(f"weaklink.harness.{module}.imap_unordered", run_sequentially)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])

@@ -128,9 +128,8 @@ def diff_fields(
     A field whose new value equals `now` is omitted, because such a field is only a timestamp.
     """
     changes = {}
-    for name in {**before, **after}:
+    for name, new in (dict.fromkeys(before) | after).items():
         old = before.get(name)
-        new = after.get(name)
         if old is not new and old != new and (new != now or not now):
             changes[name.removeprefix(".")] = (old, new)
     return changes

@@ -6,9 +6,10 @@ Coordinates are in points, from the top left corner. Later shapes cover earlier 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from html import escape
 from pathlib import Path
 from typing import Literal
+
+from markupsafe import escape
 
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.report.plots.palette import MUTED_COLOR
@@ -76,7 +77,7 @@ class SvgDrawing:
         self._elements.append(
             f'<text x="{x:.1f}" y="{y + size * _CENTER_TO_BASELINE:.1f}" font-size="{size:g}" '
             f'fill="{color}" text-anchor="{anchor}" font-weight="{weight}">'
-            f"{escape(strip_control_chars(text), quote=False)}</text>"
+            f"{escape(strip_control_chars(text))}</text>"
         )
 
     def save(self, path: Path) -> None:

@@ -30,7 +30,6 @@ from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.executors.process_pool import poll_unordered
 from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.runner.run import run_plan
@@ -116,6 +115,8 @@ class ExecutorConfig(Struct, frozen=True):
     ) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
         """Work like `imap_unordered`, but also yield None every few seconds without a result."""
         if not self.dask_scheduler:
+            from weaklink.harness.runner.executors.process_pool import poll_unordered
+
             return poll_unordered(fn, items, jobs, timeout_s)
         require_libraries("--dask-scheduler", {"distributed": "distributed"}, extra="cluster")
         from weaklink.harness.runner.executors import dask_executor

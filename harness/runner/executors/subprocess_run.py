@@ -11,7 +11,6 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.executors.process_pool import imap_unordered
 
 R = TypeVar("R")
 
@@ -57,6 +56,8 @@ def run_in_subprocess(fn: Callable[[Plan], R], plan: Plan) -> R:
     Raises:
         InfrastructureError: If the subprocess crashes or times out.
     """
+    from weaklink.harness.runner.executors.process_pool import imap_unordered
+
     ((_, _, result),) = imap_unordered(fn, [plan], 1, run_timeout)
     if isinstance(result, InfrastructureError):
         raise result

@@ -15,7 +15,6 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverConfig, DriverStatus
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
@@ -105,6 +104,8 @@ def record_simulated_run(
         focus = choose_focus(history, results, outcomes) or requested
         if focus is None:
             return []
+
+        from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_divergence
 
         samples = []
         if first_run.violation:

@@ -164,7 +164,7 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
         yield 1, tasks[1], execute(tasks[1])
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("weaklink.harness.runner.executors.execution.poll_unordered", interrupt)
+    monkeypatch.setattr("weaklink.harness.runner.executors.process_pool.poll_unordered", interrupt)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit-xml", "c.xml"]) == 130
     assert "FAIL  split" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"

@@ -96,7 +96,15 @@ def list_imports(code: str, directory: Path, *arguments: str) -> set[str]:
                 *PROCESS_MACHINERY,
             },
         ),
-        ("run plan.yaml --plot", {*OTHER_WORKLOADS, *PROCESS_MACHINERY}),
+        (
+            "run plan.yaml --plot",
+            {
+                "multiprocessing",
+                "weaklink.harness.drivers.sim.tracer",
+                *OTHER_WORKLOADS,
+                *PROCESS_MACHINERY,
+            },
+        ),
     ],
 )
 def test_command_imports_only_what_it_needs(
