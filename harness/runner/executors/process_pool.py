@@ -134,7 +134,7 @@ class _PoolWorker(Generic[T, R]):
         else:
             context = get_context("forkserver")  # The server imports shared modules only once.
         target = getattr(self._fn, "func", self._fn)  # Unwrap a partial.
-        context.set_forkserver_preload([target.__module__, *_preloaded_modules])
+        context.set_forkserver_preload([__name__, target.__module__, *_preloaded_modules])
         self.pipe, child_end = context.Pipe()
         args = self._fn, child_end, dict(os.environ), LOGGER.level, is_quiet()
         self._process = context.Process(target=_worker_main, args=args, daemon=False)
