@@ -52,7 +52,6 @@ FORMER_NAMES = (
     ("lose-response", "lose-reply"),
     ("lost", "lost-writes"),
     ("margin", "lease_margin"),
-    ("max_outage", "limits"),
     ("member", "membership"),
     ("member", "peer_format"),
     ("missing", "not_found_on"),
