@@ -137,6 +137,8 @@ class CraqOptions(Options):
         for name in ("failure_timeout", "lease"):
             if getattr(self, name) < 2 * self.heartbeat:
                 yield name, "must be at least twice `heartbeat`"
+        if self.ensemble and self.session_timeout < 2 * self.heartbeat:
+            yield "heartbeat", "must be at most half of `session_timeout`, which limits every lease"
 
 
 class Craq(StateMachineSystem):
