@@ -69,19 +69,22 @@ def _find_broken_operation(history: History) -> str:
     return ""
 
 
+def _format_thresholds(counts: Mapping[str, int]) -> str:
+    values = ", ".join(f"{key}: {count}" for key, count in counts.items())
+    return f"thresholds: {{{values}}}"
+
+
 def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
     """Return the remedy for missed thresholds, given the count that the run reached for each."""
     only_faults = set(reached) == {"min_ok_ops_during_faults"}
     increase = "the faults' `duration`" if only_faults else "--time-limit"
-    values = ", ".join(f"{key}: {count}" for key, count in reached.items())
+    setting = _format_thresholds(reached)
     if reached == {"reads_per_node": 0}:
         return (
-            f"If only the leader serves reads, set `thresholds: {{{values}}}` in the plan. "
+            f"If only the leader serves reads, set `{setting}` in the plan. "
             "Otherwise look for the cause in the node's log."
         )
-    return (
-        f"Increase {increase}. If so few are expected, set `thresholds: {{{values}}}` in the plan."
-    )
+    return f"Increase {increase}. If so few are expected, set `{setting}` in the plan."
 
 
 class _Shortfall(NamedTuple):
@@ -144,9 +147,8 @@ class ThresholdChecker(StagedChecker):
             return
         reasons = [*map(str, shortfalls), *_describe_timeouts(history)]
         message = f"too little observed: {'; '.join(reasons)}"
-        remedy = suggest_lower_thresholds(
-            {shortfall.key: min(shortfall.counts.values()) for shortfall in shortfalls}
-        )
+        reached = {shortfall.key: min(shortfall.counts.values()) for shortfall in shortfalls}
+        remedy = suggest_lower_thresholds(reached)
         if len(shortfalls) == 1 and shortfalls[0].stopping_faults:
             kinds = [f"`{kind}`" for kind in shortfalls[0].stopping_faults]
             message = (
@@ -156,6 +158,12 @@ class ThresholdChecker(StagedChecker):
             remedy = _OUTAGE_REMEDY
         elif shortfalls[0].key == "min_ok_ops" and (kind := _find_broken_operation(history)):
             remedy = f"Every `{kind}` failed. Look for the cause in its errors and the nodes' logs."
+        elif shortfalls[0].key == "min_ok_ops" and (unsent := self._find_unsent_operation(history)):
+            remedy = (
+                f"The clients sent no `{unsent}`. Change the workload's options so that they do. "
+                f"To measure only the other operations, set `{_format_thresholds(reached)}` in the "
+                "plan."
+            )
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         finding = FindingCode.TOO_FEW_OPERATIONS.finding(
             message, remedy=remedy, succeeded=dict(succeeded)
@@ -166,6 +174,13 @@ class ThresholdChecker(StagedChecker):
             yield replace(
                 result, verdict=Verdict.UNKNOWN, message=message, data=data, findings=(finding,)
             )
+
+    def _find_unsent_operation(self, history: History) -> str:
+        """Return a required operation that is missing among many requests, or ""."""
+        if len(history.calls) < _MANY_ATTEMPTS:
+            return ""
+        sent = {call.invoke.f for call in history.calls}
+        return min(set(self._required_ops) - sent, default="")
 
     def find_shortfalls(self, history: History) -> list[str]:
         """Describe each minimum number of successful operations that the history does not reach."""

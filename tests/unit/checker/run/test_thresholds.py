@@ -139,3 +139,14 @@ def test_transactions_must_both_write_and_read(failing: str) -> None:
     assert result.verdict == (Verdict.UNKNOWN if failing else Verdict.VALID)
     assert ("statement" in result.data) == (not failing)
     assert not any("--time-limit" in finding.remedy for finding in result.findings)
+
+
+@pytest.mark.parametrize(("writes", "remedy"), [(0, "sent no `write`"), (1, "--time-limit")])
+def test_longer_run_is_suggested_only_for_an_operation_that_was_sent(
+    writes: int, remedy: str
+) -> None:
+    reads = [ok_op(i, i + 0.5, 0, "read", None, node=f"n{i % 2 + 1}") for i in range(30)]
+    later_writes = [ok_op(40, 41, 0, "write", 1, node="n1") for _ in range(writes)]
+    result = check_thresholds(build_history(*reads, *later_writes))
+    assert result.verdict == Verdict.UNKNOWN
+    assert remedy in result.findings[0].remedy
