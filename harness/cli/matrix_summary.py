@@ -13,21 +13,25 @@ from weaklink.harness.cli.layout import (
     format_status_line,
 )
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.matrix_table import MatrixTable
 from weaklink.harness.runner.publishing.matrices import MatrixResult
-from weaklink.harness.store.matrix_record import CSV_FILE, PAGE_FILE, PLOT_FILE
+from weaklink.harness.store.matrix_record import CSV_FILE, PAGE_FILE, PLOT_FILE, MatrixRun
 
 
 def format_matrix_summary(matrix: MatrixResult) -> str:
-    """Format a matrix's summary, with one run of each cell that did not pass."""
+    """Format a matrix's summary, with one run for each distinct reason not to pass."""
     table = MatrixTable(matrix.record)
     lines = table.format_lines()
+    runs_by_summary: dict[str, list[MatrixRun]] = {}
     for row in table.rows:
-        run = row.worst_run
-        if run is None or run.exit_code == EXIT_OK:
-            continue
-        heading = f"{table.describe_cell(row.labels)}: {run.summary}"
+        if row.worst_run and row.worst_run.exit_code != EXIT_OK:
+            runs_by_summary.setdefault(row.worst_run.summary, []).append(row.worst_run)
+    for run, *others in runs_by_summary.values():
+        cells = table.describe_cell(run.cell)
+        if others:
+            cells += f", and {pluralize(len(others), 'other cell')}"
+        heading = f"{cells}: {run.summary}"
         lines += ["", f"{STATUS_LABELS[run.exit_code]}  {sanitize_line(heading)}"]
         fields = {"Remedy": sanitize_line(run.remedy)}
         if matrix.directory and run.directory:

@@ -29,13 +29,13 @@ if TYPE_CHECKING:
 
 MAX_PANELS = 24
 MAX_PANELS_PER_ROW = 4
-LOG_SCALE_RATIO = (
-    16  # Values that span this factor, and crowd a linear axis, get a logarithmic one.
-)
+# Values that span this factor, and crowd a linear axis, get a logarithmic one.
+LOG_SCALE_RATIO = 16
 MIN_TICK_DISTANCE = 0.08  # As a fraction of the axis.
 # Lines often coincide, so they differ in more than their color.
 _COLORS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#6B4C9A", "#555555")
-_MARKERS = ("o", "s", "^", "D", "v")
+_MARKERS = ("D", "v", "^", "p", "+")  # Circles, squares and crosses are for caveats.
+_MARKER_SIZES = (9, 6, 11, 4, 9)
 _LINE_STYLES = ("-", "--", "-.", ":")
 _AXIS_LABELS = {
     **dict.fromkeys(PERCENTILES, "latency (ms)"),
@@ -159,7 +159,9 @@ class _FigurePanels:
                 *zip(*sorted(points), strict=True),
                 color=color,
                 marker=_MARKERS[index % len(_MARKERS)],
-                markersize=5,
+                markersize=_MARKER_SIZES[index % len(_MARKERS)],
+                markerfacecolor="none",
+                markeredgewidth=1.3,
                 linestyle=_LINE_STYLES[index % len(_LINE_STYLES)],
                 label=_wrap(name, 22),
                 clip_on=False,
