@@ -15,18 +15,16 @@ from bench.papers.experiment import (
     ClaimMeasurement,
     ExperimentRun,
     ExperimentRunner,
-    MeasurementWindow,
     PaperClaim,
     count_ok_ops,
     count_reads_by_node,
     expect_verdict,
     find_stale_reads,
     format_verdicts,
+    get_throughput,
     join_numbers,
-    ops_per_second,
 )
 from bench.papers.message_counts import count_messages
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.node_state import NodeId
 
@@ -37,13 +35,9 @@ CHAIN_LENGTHS = (3, 5, 7)
 def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
     runs = [runner.simulate("chain-order", f"nodes={n}", trace=True) for n in CHAIN_LENGTHS]
     paths_by_run = [_trace_entry_paths(run) for run in runs]
-    head_sent = [
-        count_messages(runner, "messages-chain", f"nodes={n}").sent_by("n1") for n in CHAIN_LENGTHS
-    ]
+    head_sent = [count_messages(runner, "chain", f"nodes={n}").sent_by("n1") for n in CHAIN_LENGTHS]
     leader_sent = [
-        count_messages(runner, "messages-raft", f"nodes={n}").max_sent(
-            "AppendEntries", "CommitNotice"
-        )
+        count_messages(runner, "Raft", f"nodes={n}").max_sent("AppendEntries", "CommitNotice")
         for n in CHAIN_LENGTHS
     ]
     reads = sum(count_ok_ops([run], "read") for run in runs)
@@ -148,7 +142,7 @@ def _measure_read_distribution(runner: ExperimentRunner) -> ClaimMeasurement:
     ]
     fractions = _compute_read_fractions(craq)
     plain_fractions = _compute_read_fractions(plain)
-    clean_read = count_messages(runner, "messages-craq", "workload.read_ratio=1")
+    clean_read = count_messages(runner, "CRAQ", "workload.read_ratio=1")
     return ClaimMeasurement(
         paper="any replica serves linearizable reads; read throughput grows with the chain's "
         "length",
@@ -227,7 +221,8 @@ TRANSACTION_PLANS = ("shard-txn", "shard-txn-move")
 
 def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
     own_replies, misrouted = _count_replies_by_chain(runner.simulate("shards", trace=True))
-    rates = [_measure_sharded_throughput(runner, chains) for chains in (1, 2, 4)]
+    cells = runner.run_matrix("shard-scaling")
+    rates = [get_throughput(cells[(chains,)]) for chains in ("1", "2", "4")]
     move_runs = [run for plan in MOVE_PLANS for run in runner.simulate_seeds(plan, seeds=SEEDS)]
     txn_runs = [
         run for plan in TRANSACTION_PLANS for run in runner.simulate_seeds(plan, seeds=SEEDS)
@@ -291,12 +286,6 @@ def _count_replies_by_chain(run: ExperimentRun) -> tuple[Counter[int], int]:
     return own_replies, misrouted
 
 
-def _measure_sharded_throughput(runner: ExperimentRunner, chains: int) -> float:
-    overrides = (f"nodes={3 * chains}", f"system.chains={chains}")
-    run = runner.simulate("shards-throughput", *overrides, check=False)
-    return ops_per_second(run, "", MeasurementWindow(2 * SECOND, run.plan.time_limit))
-
-
 CLAIMS = (
     PaperClaim(
         "chain-order",
@@ -304,7 +293,7 @@ CLAIMS = (
         "claim 8 from MIT's 6.824 lectures, and section 2 of the Chain Replication paper",
         "Writes travel from the head to the tail, which commits and replies. The head sends each "
         "write once.",
-        ("chain-order", "messages-chain", "messages-raft"),
+        ("chain-order", "leader-load"),
         _measure_write_order,
     ),
     PaperClaim(
@@ -337,7 +326,7 @@ CLAIMS = (
         LECTURE,
         "claim 12 from MIT's 6.824 lectures, and section 3 of the CRAQ paper",
         "The configuration manager shards keys across many chains.",
-        ("shards", "shards-throughput", *MOVE_PLANS, *TRANSACTION_PLANS),
+        ("shards", "shard-scaling", *MOVE_PLANS, *TRANSACTION_PLANS),
         _measure_sharding,
     ),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
@@ -16,11 +17,14 @@ from msgspec.structs import replace
 
 from bench.papers.conclusion import ClaimStatus, Conclusion, conclude
 from bench.papers.message_trace import MessageTrace, TracedSystem
-from weaklink.harness import generator as gen
+from weaklink.harness import api, generator as gen
+from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
@@ -33,12 +37,18 @@ from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.matrix_record import PLOT_FILE, CellLabels
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
 
 ROOT = Path(__file__).resolve().parents[2]
 PLANS_DIR = ROOT / "bench" / "papers" / "plans"
 # Every measurement depends on these checks, whatever its claim is about.
 RUN_CHECKS = ("invariants", "node-crashes", "faults-applied")
+_STATUS_BY_EXIT_CODE = {
+    EXIT_OK: ClaimStatus.HOLDS,
+    EXIT_FAILED: ClaimStatus.VIOLATED,
+    EXIT_UNKNOWN: ClaimStatus.UNKNOWN,
+}
 
 
 class TooFewSamplesError(Exception):
@@ -96,7 +106,7 @@ class ExperimentRunner:
     """Runs the plans of one claim. Plots go to `plot_dir`, and live runs to `results_dir`.
 
     Attributes:
-        conditions: The results of `RUN_CHECKS` in all runs so far.
+        conditions: The results of `RUN_CHECKS` in all runs so far, and of all cells of matrices.
     """
 
     def __init__(self, plot_dir: Path, results_dir: Path) -> None:
@@ -178,6 +188,30 @@ class ExperimentRunner:
             )
         )
 
+    def run_matrix(
+        self,
+        name: str,
+        *overrides: str,
+        matrix: Mapping[str, Sequence[Any]] | None = None,
+        plot: str = "",
+    ) -> dict[CellLabels, RunPerformance]:
+        """Run a plan's matrix as a user would, and return the figures of each cell.
+
+        The claim holds only if every cell passes. `plot` is the name under which the matrix's plot
+        is copied to `plot_dir`. The other arguments are those of `weaklink.run_matrix`.
+        """
+        result = api.run_matrix(
+            find_plan_file(name), *overrides, matrix=matrix, jobs=1, results_dir=self.results_dir
+        )
+        for run in result.record.runs:
+            status = _STATUS_BY_EXIT_CODE.get(run.exit_code, ClaimStatus.ERROR)
+            self.conditions.append(Conclusion(status, f"{run.summary} ({run.reproduce})"))
+        if plot:
+            assert result.directory is not None
+            image = (result.directory / PLOT_FILE).with_suffix(".png")
+            shutil.copyfile(image, self.plot_dir / plot)
+        return {run.cell: run.performance for run in result.record.runs}
+
     def _record(self, run: ExperimentRun) -> ExperimentRun:
         self.conditions += [run.assess(name) for name in RUN_CHECKS if name in run.checks]
         return run
@@ -192,6 +226,11 @@ def _make_invariants_outcome(driver_result: DriverResult) -> CheckOutcome:
     data = {"checked": driver_result.metrics.get("invariants_checked", 0)}
     return CheckOutcome(verdict, Verdict.VALID, str(driver_result.violation or "") or None, data)
 
+
+# The values of the dimension `protocol` in plans/experiments.
+CHAIN_PROTOCOLS = ("chain", "CRAQ")
+QUORUM_PROTOCOLS = ("Raft", "ZooKeeper")
+PROTOCOLS = (*CHAIN_PROTOCOLS, *QUORUM_PROTOCOLS)
 
 # Measurement methods.
 EXACT_COUNT = "exact count"  # Counts of messages or operations, independent of timing.
@@ -446,6 +485,20 @@ def median_latency_ms(calls: list[Call], min_samples: int = 1) -> float:
             f"a median latency has {len(latencies)} samples, but needs {min_samples}"
         )
     return float(median(latencies) / MS)
+
+
+def get_p50_ms(performance: RunPerformance, f: str, phase: RunPhase = RunPhase.ALL) -> float:
+    """Return the median latency of operation `f`. Raise TooFewSamplesError if there is none."""
+    figures = performance.phases.get(phase)
+    latency = figures.operations[f].p50_ns if figures else None
+    if latency is None:
+        raise TooFewSamplesError(f"too few `{f}` requests were served in the phase `{phase}`")
+    return latency / MS
+
+
+def get_throughput(performance: RunPerformance) -> float:
+    """Return the successful operations per second of a whole run, without its start-up."""
+    return performance.phases[RunPhase.ALL].total.throughput
 
 
 def find_plan_file(name: str) -> Path:

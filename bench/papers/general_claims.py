@@ -2,34 +2,25 @@
 
 from __future__ import annotations
 
-from statistics import median
-
-from bench.papers import plot
 from bench.papers.experiment import (
+    CHAIN_PROTOCOLS,
     LECTURE,
+    PROTOCOLS,
+    QUORUM_PROTOCOLS,
     SIMULATION,
     ClaimMeasurement,
-    ExperimentRun,
     ExperimentRunner,
     PaperClaim,
     count_ok_ops,
     expect_verdict,
     format_verdicts,
+    get_p50_ms,
 )
-from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.performance import RunPhase
 
 SEEDS = range(1, 11)
-SLOW_FROM = 5 * SECOND  # As in the plans.
-SLOW_UNTIL = 15 * SECOND  # As in the plans.
-DELAY_MS = 50.0
-SLOW_REPLICA_PLANS = {
-    "chain": "slow-replica-chain",
-    "CRAQ": "slow-replica-craq",
-    "Raft": "slow-replica-raft",
-    "ZooKeeper-like": "slow-replica-zookeeper",
-}
-COLORS = (plot.RED, plot.ORANGE, plot.BLUE, plot.GREEN)
+DELAY_MS = 50
 
 
 def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
@@ -59,15 +50,13 @@ def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
 
 
 def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
-    runs = {name: runner.simulate(plan) for name, plan in SLOW_REPLICA_PLANS.items()}
-    medians = {
-        name: (_median_write_ms(run, before=True), _median_write_ms(run))
-        for name, run in runs.items()
-    }
-    _plot_slow_replica(runner, runs)
+    cells = runner.run_matrix("slow-replica", plot="slow-replica.png")
+    medians = {}
+    for name in PROTOCOLS:
+        performance = cells[name, f"{DELAY_MS}ms"]
+        before = get_p50_ms(performance, "write", RunPhase.BEFORE)
+        medians[name] = (before, get_p50_ms(performance, "write", RunPhase.DURING))
     increase_ms = {name: during - before for name, (before, during) in medians.items()}
-    chains = ("chain", "CRAQ")
-    quorum_systems = ("Raft", "ZooKeeper-like")
     return ClaimMeasurement(
         paper="one slow replica delays every write of a chain; a quorum system waits only "
         "for the fastest majority",
@@ -75,60 +64,17 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
         "message delay: "
         + "; ".join(f"{name} {a:.1f} → {b:.1f} ms" for name, (a, b) in medians.items()),
         how=SIMULATION,
-        numbers_agree=all(increase_ms[name] > DELAY_MS for name in chains)
-        and all(increase_ms[name] < 1.0 for name in quorum_systems),
+        numbers_agree=all(increase_ms[name] > DELAY_MS for name in CHAIN_PROTOCOLS)
+        and all(increase_ms[name] < 1.0 for name in QUORUM_PROTOCOLS),
         note="The slow replica is the middle of the chain, or a follower. Every message "
         "between it and another node takes 50 ms longer. A chain write enters and "
-        "leaves that replica, which adds 100 ms. For the quorum systems, only writes "
-        "sent to the other two nodes are counted, because the slow follower forwards "
-        "its clients' writes over a slow link. The experiment `slow-node` slows a node's "
+        "leaves that replica, which adds 100 ms. In the quorum systems, only the writes "
+        "that clients send to the slow follower are delayed, because it forwards "
+        "them over a slow link. The experiment `slow-node` slows a node's "
         "processing instead of its links.",
         plots=("slow-replica.png",),
         data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in medians.items()},
     )
-
-
-def _collect_write_latencies(run: ExperimentRun) -> list[tuple[Nanos, float]]:
-    """Return (invocation time, latency in ms) for each ok write.
-
-    For quorum systems, writes that the slow follower handled are excluded.
-    """
-    return [
-        (call.invoke.time, (call.completion.time - call.invoke.time) / MS)
-        for call in run.ok_calls("write")
-        if call.completion and (run.plan.system.name == "craq" or call.completion.node != "n3")
-    ]
-
-
-def _median_write_ms(run: ExperimentRun, *, before: bool = False) -> float:
-    since, until = (SECOND, SLOW_FROM) if before else (SLOW_FROM + SECOND, SLOW_UNTIL)
-    return median(
-        ms for time, ms in _collect_write_latencies(run) if since <= time < until - SECOND
-    )
-
-
-def _plot_slow_replica(runner: ExperimentRunner, runs: dict[str, ExperimentRun]) -> None:
-    names = list(runs)
-    with plot.open_panels(runner.plot_dir / "slow-replica.png", 2, width=800, height=330) as panels:
-        for axes, systems, title in zip(
-            panels, (names[:2], names[2:]), ("Chains", "Quorum systems"), strict=True
-        ):
-            axes.axvspan(SLOW_FROM / SECOND, SLOW_UNTIL / SECOND, color="#D1E8A0", alpha=0.4, lw=0)
-            for name in systems:
-                points = [
-                    (time / SECOND, ms)
-                    for time, ms in _collect_write_latencies(runs[name])
-                    if time > SECOND
-                ]
-                marker = ("o", "x")[systems.index(name)]
-                color = COLORS[names.index(name)]
-                axes.plot(*zip(*points, strict=True), marker, color=color, ms=3, label=name)
-            axes.set(yscale="log", xlim=(1, 20), ylim=(0.5, 500))
-            axes.set_xlabel("time (s); shaded while one replica is slow")
-            axes.set_ylabel("write latency (ms)")
-            plot.use_plain_tick_labels(axes.yaxis)
-            plot.set_title(axes, title)
-            plot.add_legend(axes, "upper right")
 
 
 LINEARIZABILITY_CLAIMS = (
@@ -147,7 +93,7 @@ SLOW_REPLICA_CLAIMS = (
         LECTURE,
         "claim 13 from MIT's 6.824 lectures",
         "One slow replica delays every chain write, but a quorum system does not wait for it.",
-        tuple(SLOW_REPLICA_PLANS.values()),
+        ("slow-replica",),
         _measure_slow_replica,
     ),
 )

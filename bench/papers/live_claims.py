@@ -22,11 +22,12 @@ from bench.papers.experiment import (
     PaperClaim,
     compute_rate_series,
     expect_verdict,
-    median_latency_ms,
+    get_p50_ms,
     ops_per_second,
 )
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.performance import RunPhase
 
 BIN_WIDTH: Nanos = 200 * MS  # For plots.
 MAX_STALL: Nanos = 2 * SECOND  # Failure detection and lease expiry take 0.8 s.
@@ -71,24 +72,17 @@ def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
 
 # --- one slow replica
 
-SLOW_REPLICA_PLANS = {"chain": "slow-replica-chain", "Raft": "slow-replica-raft"}
-SHORT_RUN_OVERRIDES = (
-    "time_limit=8s",
-    "recovery_time=1s",
-    "nemesis.0.at=3s",
-    "nemesis.0.duration=4s",
-)
-
 
 def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
-    runs = {
-        name: runner.run_live(plan, *SHORT_RUN_OVERRIDES)
-        for name, plan in SLOW_REPLICA_PLANS.items()
-    }
-    latencies_ms = {
-        name: (_median_write_ms(run, 1, 3), _median_write_ms(run, 3.5, 6.5))
-        for name, run in runs.items()
-    }
+    cells = runner.run_matrix(
+        "slow-replica",
+        *("driver=live", "time_limit=8s", "nemesis.0.at=3s", "nemesis.0.delay=50ms"),
+        matrix={"protocol": ["chain", "Raft"]},
+    )
+    latencies_ms = {}
+    for labels, performance in cells.items():
+        before = get_p50_ms(performance, "write", RunPhase.BEFORE)
+        latencies_ms[labels[0]] = (before, get_p50_ms(performance, "write", RunPhase.DURING))
     return ClaimMeasurement(
         paper="one slow replica delays every write of a chain; a quorum system does not wait "
         "for it",
@@ -98,19 +92,9 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
         how=LIVE,
         numbers_agree=latencies_ms["chain"][1] > latencies_ms["chain"][0] + 80
         and latencies_ms["Raft"][1] < latencies_ms["Raft"][0] + 25,
-        note="This experiment runs shorter versions of the `slow-replica` plans with real "
-        "processes. "
-        "Proxies delay every message on one replica's links by 50 ms. For Raft, only "
-        "writes sent to the other two nodes are counted.",
+        note="This experiment runs two cells of `slow-replica` with real processes. "
+        "Proxies delay every message on one replica's links by 50 ms.",
         data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in latencies_ms.items()},
-    )
-
-
-def _median_write_ms(run: ExperimentRun, since_s: float, until_s: float) -> float:
-    calls = run.ok_calls("write", since=round(since_s * SECOND), until=round(until_s * SECOND))
-    is_chain = run.plan.system.name == "craq"
-    return median_latency_ms(
-        [c for c in calls if c.completion and (is_chain or c.completion.node != "n3")]
     )
 
 
@@ -247,7 +231,7 @@ CLAIMS = (
         "claim 13 from MIT's 6.824 lectures, which compares Raft with chain replication",
         "This experiment uses real processes to measure how one slow replica affects a "
         "chain and a quorum system.",
-        tuple(SLOW_REPLICA_PLANS.values()),
+        ("slow-replica",),
         _measure_slow_replica,
         live=True,
     ),

@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 
 MIN_IDLE_GAP: Nanos = 30 * MS  # After this idle time, an operation's messages have all arrived.
-# The plans run for 30 s; the cluster is stable by 12 s.
+# The runs last 30 s; the cluster is stable by 12 s.
 WINDOW_START = 12 * SECOND
 WINDOW_END = 28 * SECOND
 
@@ -80,9 +80,13 @@ BACKGROUND_KINDS = frozenset(
 )
 
 
-def count_messages(runner: ExperimentRunner, plan: str, *overrides: str) -> MessagesPerOp:
-    """Simulate a plan with one client and one operation type, and count messages per operation."""
-    run = runner.simulate(plan, *overrides, trace=True, check=False)
+def count_messages(runner: ExperimentRunner, protocol: str, *overrides: str) -> MessagesPerOp:
+    """Count the messages per operation exactly, in a cell of the plan `leader-load`.
+
+    Unlike the figures of a run, these counts exclude heartbeats, and distinguish types of message.
+    """
+    settings = (f"protocol={protocol}", "nodes=3", "workload.keys=1", "rate=20", "time_limit=30s")
+    run = runner.simulate("leader-load", *settings, *overrides, trace=True, check=False)
     assert run.plan.concurrency == 1
     since, until = _find_idle_bounds(run)
     operations = len(run.ok_calls(since=since, until=until))

@@ -22,7 +22,7 @@ from bench.papers.experiment import (
     join_numbers,
     sum_metric,
 )
-from bench.papers.message_counts import count_messages
+from bench.papers.message_counts import MessagesPerOp, count_messages
 from weaklink.harness.contracts.checker import Verdict
 
 SEEDS = range(1, 11)
@@ -31,14 +31,11 @@ ENSEMBLE_SIZES = (3, 5, 7)
 
 
 def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
-    def make_overrides(read_ratio: int) -> list[str]:
-        return [f"workload.read_ratio={read_ratio}"]
+    def count_for_each_size(override: str) -> list[MessagesPerOp]:
+        return [count_messages(runner, "ZooKeeper", f"nodes={n}", override) for n in ENSEMBLE_SIZES]
 
-    plan = "messages-zookeeper"
-    reads = [count_messages(runner, plan, f"nodes={n}", *make_overrides(1)) for n in ENSEMBLE_SIZES]
-    writes = [
-        count_messages(runner, plan, f"nodes={n}", *make_overrides(0)) for n in ENSEMBLE_SIZES
-    ]
+    reads = count_for_each_size("workload.read_ratio=1")
+    writes = count_for_each_size("workload.read_ratio=0")
     partition_runs = runner.simulate_seeds("zookeeper-stale-reads", seeds=SEEDS)
     stale_reads = sum(len(find_stale_reads(run)) for run in partition_runs)
     total_reads = count_ok_ops(partition_runs, "read")
@@ -108,9 +105,7 @@ def _measure_sync_reads(runner: ExperimentRunner) -> ClaimMeasurement:
     ]
     total_reads = [count_ok_ops(runs, "read") for runs in (plain, synced, fault_runs)]
     messages = [
-        count_messages(
-            runner, "messages-zookeeper", "workload.read_ratio=1", f"workload.{mode}"
-        ).total
+        count_messages(runner, "ZooKeeper", "workload.read_ratio=1", f"workload.{mode}").total
         for mode in ("read_mode=plain", "read_mode=sync")
     ]
     return ClaimMeasurement(
@@ -230,7 +225,7 @@ CLAIMS = (
         "claim 2 from MIT's 6.824 lectures, and sections 4.4 and 5.1 of the ZooKeeper paper",
         "All writes go through the leader and are linearizable. Any replica serves reads from "
         "its local state.",
-        ("messages-zookeeper", "zookeeper-stale-reads", "zookeeper-guarantee"),
+        ("leader-load", "zookeeper-stale-reads", "zookeeper-guarantee"),
         _measure_local_reads,
     ),
     PaperClaim(
@@ -246,7 +241,7 @@ CLAIMS = (
         LECTURE,
         "claim 4 from MIT's 6.824 lectures, and sections 2.3 and 4.4 of the ZooKeeper paper",
         "A read after a sync is fresh, at the cost of a round trip to the leader.",
-        ("zookeeper-stale-reads", "zookeeper-sync-reads", "messages-zookeeper"),
+        ("zookeeper-stale-reads", "zookeeper-sync-reads", "leader-load"),
         _measure_sync_reads,
     ),
     PaperClaim(

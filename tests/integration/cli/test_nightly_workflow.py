@@ -99,7 +99,12 @@ def test_bundled_system_is_fuzzed(system: str) -> None:
 @pytest.mark.quick
 def test_chaos_has_all_plans_for_bundled_systems_and_time_to_run_them_live() -> None:
     plans = {path: read_plan(path) for path in plan_loader.list_plans_recursively(ROOT / "plans")}
-    bundled = {path: plan for path, plan in plans.items() if plan.system.name in REGISTRY}
+    # The experiments are measurements for fixed seeds. The job `claims` and `make real` run them.
+    bundled = {
+        path: plan
+        for path, plan in plans.items()
+        if plan.system.name in REGISTRY and path.parent.name != "experiments"
+    }
     for search in ("chaos-sim", "chaos-live"):
         assert sorted(list_plan_files(search)) == sorted(bundled)
     needed = sum(

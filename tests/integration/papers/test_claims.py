@@ -23,13 +23,14 @@ from bench.papers.experiment import (
 )
 from bench.papers.registry import CLAIMS
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 
 PLANS = sorted({plan for claim in CLAIMS for plan in claim.plans})
 
 
 @pytest.mark.parametrize("name", PLANS)
 def test_plan_of_a_claim_is_valid(name: str) -> None:
-    load_plan(experiment.find_plan_file(name))
+    load_plans([str(experiment.find_plan_file(name))], PlanOverrides())
 
 
 def test_every_bundled_plan_is_used_by_a_claim() -> None:
@@ -142,7 +143,7 @@ def test_client_order_tells_unknown_from_violated(
 
 def test_numbers_from_a_run_without_its_fault_prove_nothing(tmp_path: Path) -> None:
     def measure(runner: ExperimentRunner) -> ClaimMeasurement:
-        runner.simulate("slow-replica-raft", "time_limit=2s", check=False)
+        runner.simulate("chain-slow-replica", "time_limit=2s", check=False)
         return ClaimMeasurement("no delay", "no delay", EXACT_COUNT)
 
     assert conclude_experiment(measure, tmp_path).status == "unknown"

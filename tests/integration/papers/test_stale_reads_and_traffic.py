@@ -65,7 +65,7 @@ def test_tracing_does_not_change_a_run(lab: ExperimentRunner) -> None:
 
 
 def test_chain_sends_each_write_down_and_its_ack_up(lab: ExperimentRunner) -> None:
-    traffic = count_messages(lab, "messages-chain", "nodes=4")
+    traffic = count_messages(lab, "chain", "nodes=4")
     sent = {key: int(n) for key, n in traffic.sent.items()}
     assert sent == {
         ("c0", "Request"): 1,

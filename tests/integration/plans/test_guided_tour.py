@@ -1,7 +1,7 @@
 """Each command of the guided tour gives the verdict that its comment states.
 
 The tour's graphs are the PNG files in the `anomalies` directories of these runs, reduced to a
-palette of 256 colors.
+palette of 256 colors. The commands without a comment are matrices; see test_experiments.py.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def parse_command(line: str) -> object:
     return pytest.param(shlex.split(arguments), check, verdict, id=arguments.strip(), marks=marks)
 
 
-COMMANDS = [parse_command(line) for line in re.findall(r"(?m)^weaklink run (.*)$", PAGE)]
+COMMANDS = [parse_command(line) for line in re.findall(r"(?m)^weaklink run (.*#.*)$", PAGE)]
 
 
 @pytest.mark.parametrize(("argv", "check", "verdict"), COMMANDS)
