@@ -228,7 +228,7 @@ class MatrixTable:
         )
         has_warning = any(NoteCode.UNLIMITED_CAPACITY in run.remarks for run in self._measured)
         irrelevant = []
-        if not (self._is_unpaced or compares_throughput or has_warning):
+        if not (compares_throughput or has_warning):
             irrelevant = [ThroughputBasis.SERVICE_TIMES, ThroughputBasis.UNLIMITED_CAPACITY]
         for basis, note in _BASIS_NOTES.items():
             runs = [run for run in self._measured if run.performance.basis is basis]

@@ -35,7 +35,7 @@ MIN_TICK_DISTANCE = 0.08  # As a fraction of the axis.
 # Lines often coincide, so they differ in more than their color.
 _COLORS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#6B4C9A", "#555555")
 _MARKERS = ("D", "v", "^", "p", "+")  # Circles, squares and crosses are for caveats.
-_MARKER_SIZES = (9, 6, 11, 4, 9)
+_MARKER_SIZES = (7, 13, 13, 4, 9)
 _LINE_STYLES = ("-", "--", "-.", ":")
 _AXIS_LABELS = {
     **dict.fromkeys(PERCENTILES, "latency (ms)"),
