@@ -291,7 +291,7 @@ def _expand_max_outage(tree: PlanNode) -> None:
     if short_form is None or short_form.value is None:
         return
 
-    entries = []
+    entries: list[PlanNode] = []
     limits = tree.child("limits")
     if limits and limits.value is not None:
         entries += limits.value if isinstance(limits.value, list) else [limits]
