@@ -5,6 +5,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Annotated
 
@@ -88,14 +89,14 @@ class PerformanceLimit(Options):
             yield OptionError((), message, OptionCode.MISSING_KEY)
 
 
+@dataclass
 class MessageCounters:
     """Readings of how many messages had been sent, in total and by each of `replicas`."""
 
-    def __init__(self, replicas: Sequence[NodeId]) -> None:
-        self.replicas = replicas
-        self._times = array("q")
-        self._totals = array("q")
-        self._sent = array("q")  # For each reading, one count per replica.
+    replicas: Sequence[NodeId]
+    _times: array[int] = field(default_factory=lambda: array("q"))
+    _totals: array[int] = field(default_factory=lambda: array("q"))
+    _sent: array[int] = field(default_factory=lambda: array("q"))  # By reading, and then replica.
 
     def record(self, time: Nanos, total: int, by_replica: list[int]) -> None:
         """Add a reading, which must not be earlier than the previous one."""

@@ -196,7 +196,7 @@ def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> 
         ),
         (
             "system: craq\nworkload: register\noverrides: {heartbeat: 1s}",
-            ["3 overrides.heartbeat conflict"] * 2,
+            ["3 overrides.heartbeat conflict"] * 3,
         ),
         (
             "system: raft\nworkload: {name: kv, read_mode: eventual}",
