@@ -113,12 +113,24 @@ class RunPerformance(Struct, frozen=True):
         requested_rate: The invocations per second that the plan asks for, or None if it sets no
             limit or lists its operations.
         basis: What the throughput rests on.
+        startup_unserved: The number of unserved requests that were left out with the start-up.
     """
 
     phases: Mapping[RunPhase, PhaseFigures] = {}
     startup_ns: Nanos = 0
     requested_rate: float | None = None
     basis: ThroughputBasis = ThroughputBasis.MEASURED
+    startup_unserved: int = 0
+
+    @property
+    def measured_ns(self) -> Nanos:
+        """The length of all phases together."""
+        return self.phases[RunPhase.ALL].duration_ns if self.phases else 0
+
+    @property
+    def is_mostly_startup(self) -> bool:
+        """Whether the start-up was longer than the time that was measured."""
+        return self.startup_ns > self.measured_ns
 
 
 def measure_performance(
@@ -129,12 +141,10 @@ def measure_performance(
 ) -> RunPerformance:
     """Compute the figures of each phase that a run has."""
     names = requests.list_operations()
-    if not names:
-        return RunPerformance(requested_rate=requested_rate, basis=basis)
     phases = {}
     for phase in RunPhase:
         duration = requests.measure_duration(phase)
-        if not duration:
+        if not (duration and names):
             continue
         total = requests.select(phase)
         messages = None
@@ -142,7 +152,9 @@ def measure_performance(
             messages = _count_messages(counters, requests.list_periods(phase), total.successes)
         operations = {name: _summarize(requests.select(phase, name), duration) for name in names}
         phases[phase] = PhaseFigures(duration, _summarize(total, duration), operations, messages)
-    return RunPerformance(phases, requests.periods[0].start, requested_rate, basis)
+    return RunPerformance(
+        phases, requests.startup, requested_rate, basis, requests.startup_unserved
+    )
 
 
 def find_percentile(latencies: Sequence[Nanos], requests: int, percent: int) -> Nanos | None:

@@ -80,10 +80,14 @@ class PhasedRequests(Struct, frozen=True):
     Attributes:
         periods: Consecutive periods, from the end of the start-up to the end of the workload.
         samples: The requests by phase and operation. There is no entry for `RunPhase.ALL`.
+        startup: The length of the start-up.
+        startup_unserved: The number of unserved requests that were left out with the start-up.
     """
 
     periods: Sequence[PhasePeriod] = ()
     samples: Mapping[RunPhase, Mapping[str, RequestSample]] = {}
+    startup: Nanos = 0
+    startup_unserved: int = 0
 
     def list_periods(self, phase: RunPhase) -> list[PhasePeriod]:
         """Return the periods of which a phase consists."""
@@ -133,9 +137,16 @@ def split_into_phases(
     )
     start = min([_find_startup_end(calls), *(fault_start for fault_start, _ in faults)])
     periods = _divide_time(start, min(end, last_activity), faults)
-    if not periods:
-        return PhasedRequests()
-    return PhasedRequests(periods, _assign_requests(calls, periods))
+    if periods:
+        return _assign_requests(calls, periods)
+    if start >= end:
+        return PhasedRequests(startup=start, startup_unserved=_count_unserved(calls))
+    return PhasedRequests()
+
+
+def _count_unserved(calls: Iterable[Call]) -> int:
+    sent = (call for call in calls if was_sent(call.last_op))
+    return sum(call.completion is None or not is_answer(call.completion) for call in sent)
 
 
 def _find_startup_end(calls: Sequence[Call]) -> Nanos:
@@ -175,9 +186,7 @@ def _divide_time(
     return merged
 
 
-def _assign_requests(
-    calls: Sequence[Call], periods: Sequence[PhasePeriod]
-) -> dict[RunPhase, dict[str, RequestSample]]:
+def _assign_requests(calls: Sequence[Call], periods: Sequence[PhasePeriod]) -> PhasedRequests:
     """Group the requests by phase and operation. One that overlaps a fault counts as `DURING`."""
     samples: dict[RunPhase, dict[str, RequestSample]] = {
         period.phase: defaultdict(RequestSample) for period in periods
@@ -185,6 +194,7 @@ def _assign_requests(
     by_period = [samples[period.phase] for period in periods]
     starts = [period.start for period in periods]
     end = periods[-1].end
+    startup_calls = []
     for call in calls:
         name = call.invoke.f
         completion = call.completion
@@ -195,22 +205,23 @@ def _assign_requests(
         completed_at = end if completion is None else completion.time
         first = bisect_right(starts, invoked_at) - 1  # It is -1 during the start-up.
         last = bisect_right(starts, completed_at) - 1
+        if is_ok and starts[0] < completed_at <= end:
+            by_period[last][name].successes += 1
 
         if first < last and _has_fault(periods[max(first, 0) : last + 1]):
             sample = samples[RunPhase.DURING][name]
         elif first >= 0:
             sample = by_period[first][name]
         else:
+            startup_calls.append(call)
             continue
         if first >= 0:
             by_period[first][name].invocations += 1
-        if not is_ok:
+        if is_ok:
+            sample.latencies.append(completed_at - invoked_at)
+        else:
             sample.add_unsuccessful(call)
-            continue
-        sample.latencies.append(completed_at - invoked_at)
-        if completed_at <= end:
-            by_period[last][name].successes += 1
-    return samples
+    return PhasedRequests(periods, samples, starts[0], _count_unserved(startup_calls))
 
 
 def _has_fault(periods: Sequence[PhasePeriod]) -> bool:

@@ -39,7 +39,7 @@ from weaklink.harness.report.evidence import (
     describe_gap_counts,
     describe_role_changes,
 )
-from weaklink.harness.report.performance_text import summarize_performance
+from weaklink.harness.report.performance_text import describe_long_startup, summarize_performance
 from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
 from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
@@ -173,6 +173,8 @@ def format_checks(
             evidence_rows.pop("operations", None)
             table = summarize_performance(evidence.performance, evidence.operations)
             evidence_rows = {"operations": table, **evidence_rows}
+        if startup := describe_long_startup(evidence.performance):
+            evidence_rows["operations"] = [*evidence_rows.get("operations", []), startup]
         for label, lines in evidence_rows.items():
             rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)

@@ -68,7 +68,7 @@ class ServiceTimes(Options, kw_only=False):
 
     A kind is a message's tag in lowercase, or `tag/operation` if one type of message carries
     several operations; the more specific kind wins. A message with several `entries` is charged
-    once per entry.
+    once per entry. The kind `default` stands for all messages that are not listed.
 
     Attributes:
         receive: The time to handle a message of this kind.

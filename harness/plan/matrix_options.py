@@ -20,6 +20,7 @@ class MatrixFigure(StrEnum):
     P99 = "p99"
     MAX = "max"
     UNSERVED = "unserved"
+    OUTAGE = "outage"
     MESSAGES = "messages"
     BUSIEST_NODE_MESSAGES = "busiest-node-messages"
     ROLE_CHANGES = "role-changes"

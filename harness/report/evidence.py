@@ -67,6 +67,7 @@ def collect_evidence(
         recovery=str(availability.get("evidence") or ""),
         recovery_ns=availability.get("recovery_ns"),
         longest_outage=str(measured.get("longest_outage") or ""),
+        longest_outage_ns=measured.get("longest_ns"),
         unserved=availability.get("unserved", {}),
         warnings={
             name: str(outcome.data["warning"])

@@ -25,6 +25,7 @@ RUN_FIGURES = {
     MatrixFigure.MESSAGES: "messages/op",
     MatrixFigure.BUSIEST_NODE_MESSAGES: "busiest node's messages/op",
     MatrixFigure.ROLE_CHANGES: "role changes",
+    MatrixFigure.OUTAGE: "longest outage",
 }
 
 
@@ -37,7 +38,7 @@ class SeedRange(NamedTuple):
 
 
 class FigureColumn(NamedTuple):
-    """A figure of one operation in one phase. Latencies are in milliseconds."""
+    """A figure of one operation in one phase. Times are in milliseconds."""
 
     figure: MatrixFigure
     phase: RunPhase
@@ -74,13 +75,16 @@ class FigureColumn(NamedTuple):
         if summary is None:
             return NO_VALUE
         text, low, high = map(format_number, summary)
-        if self.figure in PERCENTILES and math.isfinite(summary.median):
+        is_time = self.figure in PERCENTILES or self.figure is MatrixFigure.OUTAGE
+        if is_time and math.isfinite(summary.median):
             text += " ms"
         return text if low == high else f"{text} ({low}-{high})"
 
     def _measure(self, run: MatrixRun) -> float | None:
         if self.figure is MatrixFigure.ROLE_CHANGES:
             return run.role_changes
+        if self.figure is MatrixFigure.OUTAGE:
+            return None if run.longest_outage_ns is None else run.longest_outage_ns / MS
         phase = select_phase(run, self.phase)
         if phase is None:
             return None

@@ -62,12 +62,16 @@ def format_matrix_csv(record: MatrixRecord) -> str:
     """Return a line for each run, phase and operation, and one for a run without figures."""
     rows = []
     for run in record.runs:
+        outage = run.longest_outage_ns
         outcome = {
             "seed": run.seed,
             "driver": run.driver,
             "verdict": STATUS_LABELS[run.exit_code],
             "invalid_checks": " ".join(run.invalid_checks),
             "role_changes": run.role_changes,
+            "longest_outage_ms": None if outage is None else outage / MS,
+            "startup_s": run.performance.startup_ns / SECOND,
+            "startup_unserved": run.performance.startup_unserved,
         }
         measurements = list(_list_figures(run)) or [{}]
         rows += [(run, outcome | figures) for figures in measurements]

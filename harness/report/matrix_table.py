@@ -8,7 +8,9 @@ from statistics import median
 from typing import NamedTuple
 
 from weaklink.harness.analysis.performance import ThroughputBasis
+from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import (
+    EXIT_FAILED,
     EXIT_OK,
     EXIT_UNKNOWN,
     STATUS_LABELS,
@@ -27,6 +29,7 @@ from weaklink.harness.report.matrix_figures import (
     is_fault_free,
     select_phase,
 )
+from weaklink.harness.report.performance_text import describe_long_startup
 from weaklink.harness.store.matrix_record import CellLabels, MatrixRecord, MatrixRun
 
 MAX_DEFAULT_OPERATIONS = 3  # A workload with more is shown in total.
@@ -34,7 +37,7 @@ _PHASE_DESCRIPTIONS = {
     RunPhase.BEFORE: "before the first fault",
     RunPhase.DURING: "during the faults",
     RunPhase.AFTER: "after the faults",
-    RunPhase.ALL: "over the whole run",
+    RunPhase.ALL: "over the whole run, without its start-up",
 }
 _BASIS_CODES = {NoteCode.UNLIMITED_CAPACITY, NoteCode.CPU_SATURATED}  # Replaced by these notes:
 _BASIS_NOTES = {
@@ -70,6 +73,12 @@ class MatrixRow(NamedTuple):
         return next((run for run in self.runs if run.exit_code == exit_code), None)
 
     @property
+    def missing_anomalies(self) -> list[str]:
+        """The checks that failed a run by not finding the violation that the plan expects."""
+        failed = [run for run in self.runs if run.exit_code == EXIT_FAILED]
+        return sorted({name for run in failed for name in run.missing_anomalies})
+
+    @property
     def verdict(self) -> str:
         """The status of the runs, and the checks that found a violation."""
         counts = Counter(STATUS_LABELS[run.exit_code] for run in self.runs)
@@ -81,7 +90,7 @@ class MatrixRow(NamedTuple):
             status = ", ".join(f"{count} {label}" for label, count in sorted(counts.items()))
         checks = ", ".join(dict.fromkeys(name for run in self.runs for name in run.invalid_checks))
         if not checks:
-            return status
+            return f"{status}: no anomaly" if self.missing_anomalies else status
         if any(run.exit_code != EXIT_OK for run in self.runs):
             return f"{status}: {checks} invalid"
         return f"{status}: {checks} invalid, as expected"
@@ -102,6 +111,7 @@ class MatrixTable:
         self.record = record
         self.rows = _build_rows(record)
         self._measured = [run for run in record.runs if run.performance.phases]
+        self._has_faults = any(RunPhase.DURING in run.performance.phases for run in self._measured)
         self._has_one_workload = len({cell.workload for cell in record.cells}) == 1
         self._is_unpaced = any(run.performance.requested_rate is None for run in self._measured)
         self.figures = record.display.figures or self._choose_figures()
@@ -122,8 +132,7 @@ class MatrixTable:
         return MatrixFigure.P50, MatrixFigure.P99
 
     def _choose_phase(self) -> RunPhase:
-        has_faults = any(RunPhase.DURING in run.performance.phases for run in self._measured)
-        if has_faults and MatrixFigure.VERDICT not in self.figures:
+        if self._has_faults and MatrixFigure.VERDICT not in self.figures:
             return RunPhase.DURING
         return RunPhase.ALL
 
@@ -168,12 +177,17 @@ class MatrixTable:
     def format_figures(self) -> dict[str, list[str]]:
         """Return the text of each row, by the heading of the column.
 
-        Whatever the plan selects, the achieved rate, unserved requests and role changes are added,
-        since a latency is misleading without them.
+        Whatever the plan selects, the achieved rate, outages, long start-ups, unserved requests and
+        role changes are added, since a latency is misleading without them.
         """
         texts = {column.heading: self._format_column(column) for column in self.columns}
         if any(run.performance.requested_rate for run in self._measured):
             texts["requests/s"] = list(map(self._format_rate, self.rows))
+        if self._has_faults:
+            outage = FigureColumn(MatrixFigure.OUTAGE, RunPhase.ALL)
+            texts[outage.heading] = self._format_column(outage)
+        if any(run.performance.is_mostly_startup for run in self.record.runs):
+            texts["start-up"] = list(map(_format_longest_startup, self.rows))
         unserved = self._format_column(FigureColumn(MatrixFigure.UNSERVED, self.phase))
         in_whole_run = self._format_column(FigureColumn(MatrixFigure.UNSERVED, RunPhase.ALL))
         role_changes = FigureColumn(MatrixFigure.ROLE_CHANGES, RunPhase.ALL)
@@ -214,6 +228,10 @@ class MatrixTable:
 
     def describe_measurement(self) -> Iterator[str]:
         """Yield the sentences that say how the figures were measured."""
+        if late := [run for run in self.record.runs if run.performance.is_mostly_startup]:
+            late.sort(key=lambda run: run.performance.measured_ns)
+            startup = describe_long_startup(late[0].performance)
+            yield f"Warning{self._describe_example(late)}: {startup}. Increase `time_limit`."
         if not self._measured:
             return
         text = f"Measured {_PHASE_DESCRIPTIONS[self.phase]}"
@@ -245,6 +263,8 @@ class MatrixTable:
         absent = ", ".join(sorted(set(self.record.display.operations) - {*known, ALL_OPERATIONS}))
         if known and absent:
             notes.append(f"Warning: no run has the operation {absent}, only {', '.join(known)}.")
+        if row := next((row for row in self.rows if row.missing_anomalies), None):
+            notes.append(self._suggest_expectation(row))
 
         runs_by_remark: dict[str, list[MatrixRun]] = {}
         for run in self.record.runs:
@@ -253,15 +273,39 @@ class MatrixTable:
         for code, runs in runs_by_remark.items():
             scope = self._describe_scope(runs)
             if len({run.remarks[code] for run in runs}) > 1:
-                scope = f" (in {len(runs):,} runs, such as {self.describe_cell(runs[0].cell)})"
+                scope = self._describe_example(runs)
             notes.append(f"Note{scope}: {runs[0].remarks[code]}")
         return notes
+
+    def _suggest_expectation(self, row: MatrixRow) -> str:
+        """Say how to exempt a cell from the anomalies that the plan expects."""
+        keys = dict(zip(self.record.dimensions, row.labels, strict=True))
+        keys |= {f"expect.{name}": "valid" for name in row.missing_anomalies}
+        entry = ", ".join(f"{key}: {value}" for key, value in keys.items())
+        return (
+            "No anomaly: `expect` requires a violation that a cell did not have. If it should have "
+            f"none, give the plan a `matrix` with these dimensions and `include: [{{{entry}}}]`."
+        )
+
+    def _describe_example(self, runs: Sequence[MatrixRun]) -> str:
+        """Name the cell of the first run in parentheses, and count the runs."""
+        cell = self.describe_cell(runs[0].cell)
+        return f" (in {len(runs):,} runs, such as {cell})" if len(runs) > 1 else f" ({cell})"
 
     def _describe_scope(self, runs: Sequence[MatrixRun]) -> str:
         """Name the cells of some runs in parentheses, unless these are all the runs."""
         if len(runs) == len(self.record.runs):
             return ""
-        return f" ({join_truncated(dict.fromkeys('/'.join(run.cell) for run in runs))})"
+        cells = dict.fromkeys(f"[{self.describe_cell(run.cell)}]" for run in runs)
+        return f" (for {join_truncated(cells)})"
+
+
+def _format_longest_startup(row: MatrixRow) -> str:
+    if not row.runs:
+        return NO_VALUE
+    slowest = max(row.runs, key=lambda run: run.performance.startup_ns).performance
+    text = format_duration(slowest.startup_ns)
+    return f"{text}, {slowest.startup_unserved:,} unserved" if slowest.startup_unserved else text
 
 
 def _build_rows(record: MatrixRecord) -> list[MatrixRow]:

@@ -26,7 +26,7 @@ BASIS_LABELS = {
     ThroughputBasis.UNLIMITED_CAPACITY: "simulated, with unlimited capacity",
 }
 _TOO_FEW = "-"
-_UNSERVED = "inf"
+_UNSERVED = "unserved"
 _LONG_STARTUP = 2 * SECOND  # A summary mentions a longer one.
 
 
@@ -61,19 +61,36 @@ def summarize_performance(
     else:
         for name, count in counts.items():
             figures = [phase.operations.get(name, OperationFigures()) for phase in phases.values()]
-            rows.append([_label_row(name, [count]), *map(_format_cell, figures)])
+            cells = list(map(_format_cell, figures))
+            if count.ok and name not in performance.phases[RunPhase.ALL].operations:
+                cells = ["only in start-up or final reads"] + [""] * (len(phases) - 1)
+            rows.append([_label_row(name, [count]), *cells])
 
     remarks = []
     if performance.requested_rate:
         rates = ", ".join(_round(phase.total.request_rate) + "/s" for phase in phases.values())
         remarks.append(f"sent {rates} of {_round(performance.requested_rate)}/s requested")
-    if performance.startup_ns > _LONG_STARTUP:
-        remarks.append(f"nothing served in the first {format_duration(performance.startup_ns)}")
     remarks.append(BASIS_LABELS[performance.basis])
 
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
     return [*lines, "; ".join(remarks)]
+
+
+def describe_long_startup(performance: RunPerformance) -> str:
+    """Describe a start-up that was long, or took most of the run. Return "" for any other."""
+    length = format_duration(performance.startup_ns)
+    unserved = f"left {pluralize(performance.startup_unserved, 'request')} unserved"
+    if performance.is_mostly_startup:
+        measured = "nothing"
+        if performance.phases:
+            measured = f"only {format_duration(performance.measured_ns)}"
+        return (
+            f"the start-up took most of the run ({length}) and {unserved}; {measured} was measured"
+        )
+    if performance.startup_ns > _LONG_STARTUP:
+        return f"the start-up took {length} and {unserved}"
+    return ""
 
 
 def tabulate_performance(performance: RunPerformance) -> PerformanceTable:
@@ -100,6 +117,8 @@ def tabulate_performance(performance: RunPerformance) -> PerformanceTable:
         f'out. A percentile is "{_TOO_FEW}" if it has too few requests, and "{_UNSERVED}" if it '
         "falls on one that was not served. A request that overlaps a fault counts as during it."
     )
+    if startup := describe_long_startup(performance):
+        caption += f" Note that {startup}."
     outcomes = ("ok", "rejected", "failed", "timeouts", "unknown")
     latencies = ("p50 (ms)", "p95 (ms)", "p99 (ms)", "max (ms)")
     return PerformanceTable((*latencies, "ok/s", "sent/s", *outcomes), tables, caption)
@@ -126,13 +145,18 @@ def _format_cell(figures: OperationFigures) -> str:
     """Format an operation's latency, throughput and unserved requests in one phase.
 
     >>> _format_cell(OperationFigures(ok=97, timeouts=3, throughput=9.7, p50_ns=1_830_000))
-    '1.8/inf ms, 9.7/s, 3 timeouts'
+    '1.8 ms/unserved, 9.7/s, 3 timeouts'
     """
     if not (figures.requests or figures.throughput):
         return "none sent"
     median = _format_percentile(figures, 50, figures.p50_ns)
     tail = _format_percentile(figures, 99, figures.p99_ns)
-    parts = [f"{median}/{tail} ms", f"{_round(figures.throughput)}/s"]
+    latency = f"{median}/{tail} ms"
+    if median == _UNSERVED:
+        latency = _UNSERVED
+    elif tail == _UNSERVED:
+        latency = f"{median} ms/{tail}"
+    parts = [latency, f"{_round(figures.throughput)}/s"]
     if figures.timeouts:
         parts.append(pluralize(figures.timeouts, "timeout"))
     if errors := figures.failed + figures.unknown:

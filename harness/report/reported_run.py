@@ -49,6 +49,7 @@ class ReportedRun(Struct, frozen=True):
         changed_settings: How each built-in database differed from a stock server.
         performance: The latency and throughput.
         recording_hint: How to get the messages that the page lacks, if that is possible.
+        cell: The value of each dimension, if the run was part of a matrix.
     """
 
     directory: Path
@@ -66,6 +67,7 @@ class ReportedRun(Struct, frozen=True):
     changed_settings: Sequence[DatabaseSettings] = ()
     performance: RunPerformance = RunPerformance()
     recording_hint: RecordingHint | None = None
+    cell: Mapping[str, str] = {}
 
     @property
     def ranked_results(self) -> dict[str, CheckResult]:

@@ -19,6 +19,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.nemesis import KILL_POINT
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
+from weaklink.harness.history.formatting import READ_OPS
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
@@ -201,7 +202,7 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
 
 
 def warn_weak_reads(
-    plan: Plan, results: Mapping[str, CheckResult], linearizable_read_mode: str
+    plan: Plan, history: History, results: Mapping[str, CheckResult], linearizable_read_mode: str
 ) -> list[RunNote]:
     """Return a note if a run checks linearizability, which its `read_mode` does not promise."""
     result = results.get("linearizable")
@@ -218,7 +219,7 @@ def warn_weak_reads(
             f"{cause}. {remedy}. To demonstrate stale reads, add "
             "`expect: {linearizable: invalid}`"
         )
-    elif result.verdict == Verdict.VALID:
+    elif result.verdict == Verdict.VALID and _mixes_reads_and_writes(plan, history):
         message = (
             f"{cause}, although this run had none. To provoke one, try more seeds "
             "(--test-count 10), or partition n3 while clients read from it: "
@@ -227,6 +228,13 @@ def warn_weak_reads(
     else:
         return []
     return [RunNote(NoteCode.STALE_READS_PERMITTED, message)]
+
+
+def _mixes_reads_and_writes(plan: Plan, history: History) -> bool:
+    """Return whether clients sent both reads and other operations before the final reads."""
+    calls = history.calls[: plan.listed_op_count]
+    names = {call.invoke.f for call in calls if call.invoke.time < plan.time_limit}
+    return bool(names.intersection(READ_OPS) and names.difference(READ_OPS))
 
 
 def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNote]:

@@ -221,6 +221,7 @@ def _render_report(
             replay=outcome.replay,
             changed_settings=outcome.changed_settings,
             performance=outcome.evidence.performance,
+            cell=outcome.cell,
             recording_hint=find_recording_hint(run_dir, run.plan, run.test.driver.kind),
         )
         plot_command = "" if plot else format_report_command(run_dir)

@@ -13,6 +13,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.performance import RunPerformance
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS
 from weaklink.harness.base.safe_paths import ensure_inside
@@ -37,6 +38,7 @@ class MatrixRun(Struct, frozen=True):
     Attributes:
         directory: The run's directory within the results directory, or "" if it was not saved.
         invalid_checks: The checks that found a violation, whether or not the plan expects it.
+        missing_anomalies: The checks that found no violation, although the plan expects one.
         remarks: The run's notes, warnings, gaps and disabled checks, by their codes or names.
     """
 
@@ -50,8 +52,10 @@ class MatrixRun(Struct, frozen=True):
     reproduce: str = ""
     directory: str = ""
     invalid_checks: tuple[str, ...] = ()
+    missing_anomalies: tuple[str, ...] = ()
     remarks: dict[str, str] = {}
     role_changes: int = 0
+    longest_outage_ns: Nanos | None = None
     performance: RunPerformance = RunPerformance()
 
     @classmethod
@@ -68,6 +72,11 @@ class MatrixRun(Struct, frozen=True):
         remarks |= {check.setting: f"disabled: {check}" for check in evidence.disabled}
         if result.accepted_reason:
             remarks["accepted"] = f"the failure is accepted: {result.accepted_reason}"
+        missing_anomalies = tuple(
+            name
+            for name, check in result.results.items()
+            if check.verdict == Verdict.VALID and check.expected == Verdict.INVALID
+        )
         return cls(
             cell=tuple(result.cell.values()),
             seed=result.seed,
@@ -81,8 +90,10 @@ class MatrixRun(Struct, frozen=True):
             invalid_checks=tuple(
                 name for name, check in result.results.items() if check.verdict == Verdict.INVALID
             ),
+            missing_anomalies=missing_anomalies,
             remarks=remarks,
             role_changes=len(evidence.role_changes),
+            longest_outage_ns=evidence.longest_outage_ns,
             performance=evidence.performance,
         )
 

@@ -43,6 +43,7 @@ class RunEvidence(Struct, frozen=True):
         recovery: A description of the recovery from the last fault, or "".
         recovery_ns: The time that this recovery took, if it was measured.
         longest_outage: A description of the longest outage and its fault, or "".
+        longest_outage_ns: The length of that outage, if it was measured.
         unserved: The number of unserved requests that `availability` excused, by the reason.
         warnings: The warning of each check that has one, by name.
         disabled: The checks, and parts of checks, that the plan turned off.
@@ -58,6 +59,7 @@ class RunEvidence(Struct, frozen=True):
     recovery: str = ""
     recovery_ns: Nanos | None = None
     longest_outage: str = ""
+    longest_outage_ns: Nanos | None = None
     unserved: Mapping[str, int] = {}
     warnings: Mapping[str, str] = {}
     disabled: tuple[DisabledCheck, ...] = ()

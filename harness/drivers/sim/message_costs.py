@@ -17,6 +17,7 @@ from weaklink.harness.contracts.system import System, all_node_ids, check_node, 
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
+DEFAULT_KIND = "default"  # Stands for every message without a time of its own.
 MAX_SUGGESTED_KINDS = 12  # How many kinds the error for an unknown kind lists.
 
 
@@ -107,7 +108,7 @@ def check_service_times(service_times: ServiceTimes, system: System) -> Iterator
     root = "service_times"
     for times, path in ((service_times.receive, (root,)), (service_times.send, (root, "send"))):
         for kind in times:
-            if kind not in known_kinds:
+            if kind not in known_kinds and kind != DEFAULT_KIND:
                 message = (
                     f"{system.name!r} has no such message: {_suggest_kinds(kind, known_kinds)}"
                 )
@@ -162,8 +163,11 @@ def _build_message_costs(
 
     `kinds` resolves each name in `service_times` to its message class and operation.
     """
+    times = dict(service_times)
+    if default := times.pop(DEFAULT_KIND, 0):
+        times = {name: default for name, kind in kinds.items() if not kind.operation} | times
     costs: dict[type, MessageCost] = {}
-    for name, nanos in service_times.items():
+    for name, nanos in times.items():
         kind = kinds[name]
         cost = costs.get(kind.type)
         if cost is None:

@@ -15,6 +15,7 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import dump_plan, format_hosts
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
@@ -135,7 +136,10 @@ def write_run_page(
     }
 
     records = load_node_records(run.directory, calls, next(iter(run.anomalies), None))
-    heading = _Heading(plan.title or plan.name, sanitize_line(headline), tone)
+    name = plan.title or plan.name
+    if run.cell:
+        name += f" ({sanitize_line(format_cell(run.cell))})"
+    heading = _Heading(name, sanitize_line(headline), tone)
     _write_page(run.directory, heading, history, calls, results, views, records, plots, details)
 
 

@@ -34,13 +34,14 @@ LOG_SCALE_RATIO = 16
 MIN_TICK_DISTANCE = 0.08  # As a fraction of the axis.
 # Lines often coincide, so they differ in more than their color.
 _COLORS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#6B4C9A", "#555555")
-_MARKERS = ("D", "v", "^", "p", "+")  # Circles, squares and crosses are for caveats.
+_MARKERS = ("D", "v", "^", "p", "+")  # Circles, squares, stars and crosses are for caveats.
 _MARKER_SIZES = (7, 13, 13, 4, 9)
 _LINE_STYLES = ("-", "--", "-.", ":")
 _AXIS_LABELS = {
     **dict.fromkeys(PERCENTILES, "latency (ms)"),
     MatrixFigure.THROUGHPUT: "operations per second",
     MatrixFigure.UNSERVED: "requests",
+    MatrixFigure.OUTAGE: "duration (ms)",
     MatrixFigure.MESSAGES: "messages sent per operation",
     MatrixFigure.BUSIEST_NODE_MESSAGES: "messages sent per operation",
     MatrixFigure.ROLE_CHANGES: "changes per run",
@@ -48,7 +49,8 @@ _AXIS_LABELS = {
 _NOT_PASSED = "did not pass"
 _ANOMALY = "expected anomaly"
 _UNSERVED = "unserved requests"
-_CAVEAT_MARKERS = {_NOT_PASSED: "x", _ANOMALY: "s", _UNSERVED: "o"}
+_STARTUP = "mostly start-up"
+_CAVEAT_MARKERS = {_NOT_PASSED: "x", _ANOMALY: "s", _UNSERVED: "o", _STARTUP: "*"}
 
 
 def plot_matrix(table: MatrixTable, path: Path) -> None:
@@ -271,6 +273,8 @@ def _find_caveat(row: MatrixRow, column: FigureColumn) -> str:
     """Return why a cell's figure must not be taken at face value, or ""."""
     if any(run.exit_code != EXIT_OK for run in row.runs):
         return _NOT_PASSED
+    if any(run.performance.is_mostly_startup for run in row.runs):
+        return _STARTUP
     unserved = column._replace(figure=MatrixFigure.UNSERVED).summarize(row.runs)
     if unserved and unserved.high:
         return _UNSERVED
@@ -295,8 +299,9 @@ def _mark_caveat(axes: Axes, x: float, y: float, caveat: str, color: str) -> Non
             color=RED,
         )
     marker = _CAVEAT_MARKERS[caveat]
+    size = 20 if caveat == _STARTUP else 11  # A small star would hide behind the point.
     axes.plot(
-        x, y, marker=marker, markersize=11, color=RED, fillstyle="none", label=caveat, **placement
+        x, y, marker=marker, markersize=size, color=RED, fillstyle="none", label=caveat, **placement
     )
 
 

@@ -238,6 +238,7 @@ def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
             saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
         ),
         performance=rechecked.performance,
+        cell=convert(saved_results.get("cell", {}), dict[str, str]),
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
         recording_hint=find_recording_hint(

@@ -237,6 +237,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
             duration_s=outcome.duration_s,
             command=outcome.reproduce,
             error=outcome.error,
+            cell=outcome.cell,
         )
         write_report(reported, plot_command=format_report_command(run_dir))
 

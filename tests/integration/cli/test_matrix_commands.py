@@ -80,6 +80,9 @@ def test_failed_cell_fails_the_command(capsys: pytest.CaptureFixture[str]) -> No
     runs = list(map(json.loads, capsys.readouterr().out.splitlines()))
     assert [(run["cell"]["nodes"], run["exit_code"]) for run in runs] == [("1", 0), ("2", 1)]
     assert len({case.get("name") for case in ElementTree.parse("j.xml").iter("testcase")}) == 2
+    assert [row.verdict for row in load_table().rows] == ["PASS", "FAIL: no anomaly"]
+    assert "{nodes: 2, expect.linearizable: valid}" in " ".join(load_table().list_notes())
+    assert "plan (nodes=2)" in Path(runs[1]["directory"], "report.html").read_text()
     assert invoke(load_table().record.runs[1].reproduce.partition(" ")[2]) == EXIT_FAILED
     assert invoke(f"replay {runs[0]['directory']}") == 0
     assert len(load_matrices(RESULTS)) == 1

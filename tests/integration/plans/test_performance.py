@@ -25,6 +25,7 @@ from weaklink.harness.runner.checking.run_performance import find_basis
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrink import shrink_saved_run
+from weaklink.harness.store.matrix_record import MatrixRun
 from weaklink.harness.store.run_result import RunResult
 
 PLAN = {"system": "craq", "workload": "register", "time_limit": "3s", "recovery_time": "1s"}
@@ -71,6 +72,7 @@ def test_saved_figures_agree_with_the_saved_history(seeds: Seeds, tmp_path: Path
         saved = json.loads((directory / "results.json").read_text())
         phases = saved["evidence"]["performance"]["phases"]
 
+        assert saved["evidence"]["performance"]["startup_unserved"] == oracle.startup_unserved
         assert phases["during"]["total"]["timeouts"]
         assert set(phases) == set(filter(oracle.measure_duration, RunPhase))
         for name, phase in phases.items():
@@ -140,6 +142,7 @@ def test_reads_continue_while_writes_wait_for_a_new_head() -> None:
     )
     (finding,) = result.results["limits"].findings
     assert (finding.code, finding.identity["operation"]) == ("outage-too-long", "write")
+    assert MatrixRun.from_result(result).longest_outage_ns == finding.details["duration_ns"]
 
 
 def test_busy_chain_sends_two_messages_per_node_and_has_unlimited_capacity() -> None:
@@ -155,6 +158,45 @@ def test_modeled_capacity_bounds_the_throughput_and_needs_no_warning() -> None:
     result = run(rate="unlimited", service_times={"request": "20ms"}, limits={"min_throughput": 50})
     assert result.exit_code == EXIT_OK and not result.notes
     assert result.evidence.performance.phases[RunPhase.ALL].total.throughput <= 150
+
+
+def test_short_run_with_many_clients_reaches_the_modeled_capacity() -> None:
+    result = run(
+        system="toy",
+        nodes=1,
+        rate="unlimited",
+        concurrency=40,
+        time_limit="500ms",
+        service_times={"default": "5ms"},
+        workload={"name": "load", "read_ratio": 1},  # Writes would also wait for the disk.
+    )
+    throughput = result.evidence.performance.phases[RunPhase.ALL].total.throughput
+    assert throughput == pytest.approx(200, rel=0.02)
+
+
+@pytest.mark.parametrize(("time_limit", "measured"), [("500ms", "only"), ("200ms", "nothing")])
+def test_summary_says_that_the_start_up_took_most_of_the_run(
+    time_limit: str, measured: str
+) -> None:
+    result = run(
+        system="toy",
+        nodes=1,
+        workload={"name": "register", "keys": 1, "read_ratio": 0},
+        rate="unlimited",
+        concurrency=10,
+        time_limit=time_limit,
+        service_times={"toyrequest/write": "300ms"},
+    )
+    unserved = result.evidence.performance.startup_unserved
+    text = " ".join(" ".join(format_checks(result.results, result.evidence)).split())
+    assert unserved and f"left {unserved} requests unserved; {measured}" in text
+    assert "none sent" not in text
+
+
+def test_run_without_reads_gets_no_advice_on_stale_reads() -> None:
+    result = run(system="zookeeper", workload={"name": "register", "read_ratio": 0}, rate=20)
+    assert result.results["linearizable"].verdict == "valid"
+    assert NoteCode.STALE_READS_PERMITTED not in [note.code for note in result.notes]
 
 
 @pytest.mark.quick

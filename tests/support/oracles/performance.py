@@ -35,11 +35,17 @@ class PerformanceOracle:
         served_at = [request.end for request in requests if request.outcome in SERVED]
         self._start = min([min(served_at, default=0), *(start for start, _ in self._faults)])
         self._end = min(time_limit, max(request.end for request in requests))
+        self._successes = [
+            request for request in requests if request.outcome == "ok" and request.end > self._start
+        ]
         self._requests = [
             request
             for request in requests
             if request.start >= self._start or self._overlaps_fault(request)
         ]
+        self.startup_unserved = sum(
+            request.outcome not in SERVED and request not in self._requests for request in requests
+        )
 
     def measure_duration(self, phase: str) -> int:
         edges = {self._start, self._end, *(time for fault in self._faults for time in fault)}
@@ -54,7 +60,7 @@ class PerformanceOracle:
         figures: dict[str, Any] = {outcome: counts[outcome] for outcome in OUTCOMES}
 
         duration = self.measure_duration(phase)
-        ok_times = [request.end for request in requests if request.outcome == "ok"]
+        ok_times = [request.end for request in self._successes if f in (request.f, None)]
         ok_times = [time - 1 if time == self._end else time for time in ok_times]
         figures["throughput"] = (
             sum(self._is_in(phase, time) for time in ok_times) * 10**9 / duration

@@ -13,6 +13,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.plan.matrix_options import MatrixDisplay, MatrixFigure
+from weaklink.harness.report.matrix_report import format_matrix_csv
 from weaklink.harness.report.matrix_table import MatrixTable
 from weaklink.harness.report.plots.matrix import draw_matrix
 from weaklink.harness.store.matrix_record import MatrixRecord, MatrixRun, PlannedCell
@@ -69,6 +70,30 @@ def test_choice_of_phase_does_not_hide_unserved_requests() -> None:
     display = MatrixDisplay(phase=RunPhase.BEFORE)
     record = replace(make_record(make_run("x", UNSERVED)), display=display)
     assert MatrixTable(record).format_figures()["unserved (whole run)"] == ["50"]
+
+
+def test_outage_is_shown_if_there_are_faults() -> None:
+    record = make_record(replace(make_run("x", served(1)), longest_outage_ns=705 * MS))
+    assert MatrixTable(record).format_figures()["longest outage"] == ["705 ms"]
+    assert ",705.0," in format_matrix_csv(record)
+    assert "longest outage" not in MatrixTable(make_record(make_run("x", None))).format_figures()
+
+
+def test_note_names_the_dimensions_of_its_cells() -> None:
+    noted = replace(make_run("0 3", None), remarks={"code": "text"})
+    table = MatrixTable(make_record(noted, make_run("0 5", None)))
+    assert "Note (for [a=0, b=3]): text" in table.list_notes()
+
+
+@pytest.mark.slow
+def test_table_and_plot_mark_a_run_that_was_mostly_start_up() -> None:
+    run = make_run("late", None)
+    performance = replace(run.performance, startup_ns=2 * SECOND, startup_unserved=34)
+    table = MatrixTable(make_record(replace(run, performance=performance), make_run("early", None)))
+    assert table.format_figures()["start-up"][0] == "2 s, 34 unserved"
+    figure = draw_matrix(table)
+    assert "34 requests unserved" in figure.get_supxlabel().replace("\n", " ")
+    assert [text.get_text() for text in figure.axes[0].texts] == ["1 (mostly start-up)", "1"]
 
 
 def test_cell_passes_only_if_all_its_seeds_ran_and_passed() -> None:

@@ -62,6 +62,16 @@ def test_per_operation_service_time_overrides_the_default() -> None:
     assert op_latencies(scenario, service_times) == [4 * MS, 7 * MS, 2 * MS]
 
 
+def test_default_applies_only_to_messages_without_a_time() -> None:
+    def scenario() -> Any:
+        yield [RunOp("echo", 1, "n1"), RunOp("count", None, "n2")]
+
+    by_operation = ServiceTimes({"echorequest/echo": 0, "default": 5 * MS})
+    assert op_latencies(scenario, by_operation) == [2 * MS, 7 * MS]
+    by_class = ServiceTimes({"echorequest": MS, "default": 5 * MS}, send={"default": MS})
+    assert op_latencies(scenario, by_class) == [4 * MS, 4 * MS]
+
+
 def test_node_may_be_slower_than_the_others() -> None:
     def scenario() -> Any:
         yield [RunOp("echo", 1, "n1"), RunOp("echo", 2, "n2")]
