@@ -336,13 +336,13 @@ def test_run_without_plots_says_how_to_plot_it(
     command = f"weaklink report {passing_run}"
     page = passing_run / "report.html"
     assert f"Report:    {page}" in sample_runs.stdout
-    assert command in page.read_text()
+    assert f"<code>{command}</code>" in page.read_text()
     assert "<img" not in page.read_text() and "<figure" not in page.read_text()
 
     assert main(command.split()[1:]) == 0
     assert {path.name for path in passing_run.glob("*.svg")} == PLOT_FILES
     assert page.read_text().count("<figure") == len(PLOT_FILES)
-    assert command not in page.read_text()
+    assert f"<code>{command}</code>" not in page.read_text()  # A hidden copy remains, for --at.
 
 
 def test_run_without_plots_does_not_import_matplotlib(
