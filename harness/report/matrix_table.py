@@ -33,6 +33,9 @@ from weaklink.harness.report.performance_text import describe_long_startup
 from weaklink.harness.store.matrix_record import CellLabels, MatrixRecord, MatrixRun
 
 MAX_DEFAULT_OPERATIONS = 3  # A workload with more is shown in total.
+# The requests in progress at either end of a phase can change its throughput by about the ratio of
+# their latency to its length.
+MIN_LATENCIES = 10
 _PHASE_DESCRIPTIONS = {
     RunPhase.BEFORE: "before the first fault",
     RunPhase.DURING: "during the faults",
@@ -244,6 +247,12 @@ class MatrixTable:
         compares_throughput = (
             MatrixFigure.THROUGHPUT in self.figures and MatrixFigure.VERDICT not in self.figures
         )
+        if compares_throughput and (short := list(filter(self._is_too_short, self._measured))):
+            yield (
+                f"Warning{self._describe_example(short)}: throughput is imprecise, because the "
+                f"measurement lasted less than {MIN_LATENCIES} times the median latency. Increase "
+                "`time_limit`."
+            )
         has_warning = any(NoteCode.UNLIMITED_CAPACITY in run.remarks for run in self._measured)
         irrelevant = []
         if not (compares_throughput or has_warning):
@@ -252,6 +261,12 @@ class MatrixTable:
             runs = [run for run in self._measured if run.performance.basis is basis]
             if runs and basis not in irrelevant:
                 yield f"{note}{self._describe_scope(runs)}."
+
+    def _is_too_short(self, run: MatrixRun) -> bool:
+        figures = select_phase(run, self.phase)
+        if figures is None or figures.total.p50_ns is None:
+            return False
+        return figures.duration_ns < MIN_LATENCIES * figures.total.p50_ns
 
     def list_notes(self) -> list[str]:
         """Return what a reader needs to know about the figures, and the remarks of the runs."""

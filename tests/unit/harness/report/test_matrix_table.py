@@ -116,3 +116,11 @@ def test_plot_has_lines_only_for_a_numeric_dimension() -> None:
     record = make_record(make_run("raft", served(2)), make_run("craq", UNSERVED))
     (panel,) = draw_matrix(MatrixTable(record)).axes
     assert [text.get_text().strip() for text in panel.texts] == ["2", "unserved"]
+
+
+@pytest.mark.parametrize(("latency_ms", "warns"), [(100, False), (101, True)])
+def test_throughput_of_a_short_measurement_is_called_imprecise(
+    latency_ms: int, warns: bool
+) -> None:
+    table = MatrixTable(make_record(make_run("x", served(latency_ms), rate=None)))
+    assert any("imprecise" in note for note in table.list_notes()) == warns
