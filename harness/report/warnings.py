@@ -204,7 +204,7 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
 def warn_weak_reads(
     plan: Plan, history: History, results: Mapping[str, CheckResult], linearizable_read_mode: str
 ) -> list[RunNote]:
-    """Return a note if a run checks linearizability, which its `read_mode` does not promise."""
+    """Return a note if a run checks linearizability, which its `read_mode` does not guarantee."""
     result = results.get("linearizable")
     if not linearizable_read_mode or result is None or "linearizable" in plan.expect:
         return []

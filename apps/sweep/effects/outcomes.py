@@ -143,7 +143,7 @@ def _is_refused_replay(
 def _omit_refusal_changes(
     profile: RequestProfile, observed: RequestObservation, *, attempts: int
 ) -> RequestObservation:
-    """Omit the changes to stored data that do not exceed those of so many refused `attempts`.
+    """Omit the changes to stored data that do not exceed those of `attempts` refusals.
 
     A refusal's own changes are what a second request adds to the first in the reference runs, such
     as a row in a log. If it issues a new token, that makes up for the deletion of the spent one.

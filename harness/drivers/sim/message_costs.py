@@ -17,7 +17,7 @@ from weaklink.harness.contracts.system import System, all_node_ids, check_node, 
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
-DEFAULT_KIND = "default"  # Stands for every message without a time of its own.
+DEFAULT_KIND = "default"  # Stands for every message that is not listed.
 MAX_SUGGESTED_KINDS = 12  # How many kinds the error for an unknown kind lists.
 
 
