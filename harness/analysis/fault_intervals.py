@@ -106,6 +106,7 @@ class FaultInterval(Struct, frozen=True):
             interval is then the time that it took to apply.
         groups: For a network fault with `groups`, the nodes of each group.
         holds_for: The longest time for which the fault holds a message or a sync.
+        invoked_at: When the injection began, if that is known. It can take effect before `start`.
     """
 
     kind: str
@@ -123,6 +124,7 @@ class FaultInterval(Struct, frozen=True):
     is_permanent: bool = False
     groups: Sequence[Sequence[str]] = ()
     holds_for: Nanos = 0
+    invoked_at: Nanos | None = None
 
     @property
     def delays_end(self) -> Nanos:
@@ -346,6 +348,7 @@ def _make_fault_interval(
         short_labels=(short_label,),
         groups=event.groups,
         holds_for=event.holds_for,
+        invoked_at=event.invoked_at,
     )
 
 

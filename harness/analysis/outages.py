@@ -21,7 +21,7 @@ from weaklink.harness.client.served import (
 )
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import INVOKE, OK, Op
+from weaklink.harness.history.op import CLIENT_DIED, INVOKE, OK, Op
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
 OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it is in that period.
@@ -38,6 +38,14 @@ class Outage(Struct, frozen=True):
         """The duration in nanoseconds."""
         return self.end - self.start
 
+    def began_before(self, fault: FaultInterval) -> bool:
+        """Return whether the outage began too early for a fault to have caused it.
+
+        It may begin a little before its cause, with a request that was in progress at that time.
+        """
+        onset = fault.start if fault.invoked_at is None else min(fault.start, fault.invoked_at)
+        return OVERLAP_DIVISOR * (onset - self.start) > self.length
+
 
 class _OutageTracker:
     """Finds outages incrementally, from client operations in time order."""
@@ -52,14 +60,15 @@ class _OutageTracker:
 
     def record(self, op: Op) -> None:
         """Update the list of outages with the next client invocation or completion."""
+        # A completion can follow idle time too, because the wait for a lock is not recorded.
+        if (
+            self.waiting_since is not None
+            and not self.waiting_processes
+            and op.time - self.last_completion > IDLE_THRESHOLD
+        ):
+            self.outages.append(Outage(self.waiting_since, self.last_completion))
+            self.waiting_since = None
         if op.type == INVOKE:
-            if (
-                self.waiting_since is not None
-                and not self.waiting_processes
-                and op.time - self.last_completion > IDLE_THRESHOLD
-            ):
-                self.outages.append(Outage(self.waiting_since, self.last_completion))
-                self.waiting_since = None
             self.waiting_processes.add(op.process)
             self.waiting_since = op.time if self.waiting_since is None else self.waiting_since
             return
@@ -102,7 +111,7 @@ def find_longest_failure_series(
     longest = Outage(0, 0)
     for call in sorted(calls, key=lambda call: call.end_time):
         op = call.completion
-        if op is None or op.time < since or not was_sent(op):
+        if op is None or op.time < since or not _shows_availability(op):
             continue
         if not current and is_served(op):  # There is no series that it could end.
             continue
@@ -183,15 +192,25 @@ def _classify_events(calls: Sequence[Call]) -> dict[int, str]:
     """Return the kind of operation of each invocation and completion that counts, by index."""
     kinds = {}
     for call in calls:
-        if not was_sent(call.last_op):
+        if not _shows_availability(call.last_op):
             continue
         kind = classify_operation(call.invoke)
-        is_wait = may_block(call.invoke) and (call.completion is None or is_served(call.completion))
+        is_wait = _is_normal_wait(call)
         if not is_wait:
             kinds[call.invoke.index] = kind
         if call.completion is not None and (not is_wait or is_answer(call.completion)):
             kinds[call.completion.index] = kind
     return kinds
+
+
+def _shows_availability(op: Op) -> bool:
+    """Return False if the client skipped the request, or the workload crashed the client."""
+    return op.error is UNSET or (was_sent(op) and op.error != CLIENT_DIED)
+
+
+def _is_normal_wait(call: Call) -> bool:
+    """Return whether a call may have blocked as in a healthy system, such as on a held lock."""
+    return may_block(call.invoke) and (call.completion is None or is_served(call.completion))
 
 
 def describe_sparse_failures(scope: str, series: Outage) -> str:
@@ -205,6 +224,8 @@ def describe_sparse_failures(scope: str, series: Outage) -> str:
 def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval]) -> str:
     """Describe an outage, with the faults that overlap most of it, or else the one before it.
 
+    A fault that began later may have prolonged the outage, and is named separately.
+
     >>> describe_outage("`write`", Outage(2 * SECOND, 5 * SECOND), [])
     '3 s for `write`, from 2 s, without a fault'
     """
@@ -212,8 +233,11 @@ def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval])
     def measure_overlap(fault: FaultInterval) -> Nanos:
         return min(fault.end, outage.end) - max(fault.start, outage.start)
 
+    started = [fault for fault in faults if fault.start < outage.end]
+    earlier = [fault for fault in started if not outage.began_before(fault)]
+    later = [fault for fault in started if outage.began_before(fault)]
     context = "without a fault"
-    if earlier := [fault for fault in faults if fault.start < outage.end]:
+    if earlier:
         main = max(earlier, key=measure_overlap)
         relation = "during"
         if measure_overlap(main) < 0:
@@ -221,21 +245,33 @@ def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval])
         elif 2 * (outage.end - main.end) > outage.length:
             relation = "during and after"
         others = [fault for fault in earlier if 2 * measure_overlap(fault) > outage.length]
-        names = dict.fromkeys(
-            f"{fault.name} {fault.target.removesuffix('.all')}" if fault.target else fault.label
-            for fault in (main, *others)
-        )
-        context = f"{relation} {join_with_conjunction(list(names), 'and')}"
+        context = f"{relation} {_name_faults([main, *others])}"
+    if later:
+        context += f"; it began before {_name_faults(later)}"
     affected = f" for {scope}" if scope else ""
     length = format_duration(outage.length)
     return f"{length}{affected}, from {format_duration(outage.start)}, {context}"
 
 
+def _name_faults(faults: Sequence[FaultInterval]) -> str:
+    names = dict.fromkeys(
+        f"{fault.name} {fault.target.removesuffix('.all')}" if fault.target else fault.label
+        for fault in faults
+    )
+    return join_with_conjunction(list(names), "and")
+
+
 def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
     """Return the outages of each operation type `f`, sorted by `f`."""
+    ignored = {
+        call.invoke.index
+        for call in history.calls
+        if _is_normal_wait(call) or not _shows_availability(call.last_op)
+    }
     trackers = defaultdict[str, _OutageTracker](_OutageTracker)
     for op in _client_ops_by_time(history):
-        trackers[op.f].record(op)
+        if op.index not in ignored:
+            trackers[op.f].record(op)
     end = _history_end(history)
     return {f: trackers[f].finish(end) for f in sorted(trackers)}
 
@@ -262,8 +298,8 @@ def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outag
 class FaultImpact(Struct, frozen=True):
     """The longest outage of each operation type around the start and the end of a fault.
 
-    `at_end` is None if the fault never ended. An outage that continues past the start or end of the
-    next fault counts for that fault too.
+    `at_end` is None if the fault never ended. Of an outage that began before the fault, only the
+    part from the fault's start counts.
     """
 
     fault: FaultInterval
@@ -277,17 +313,25 @@ def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> lis
     They are computed for each operation type, over the period from the fault's start (or end) until
     the next start or end of any fault.
     """
+    if not faults:
+        return []
     outages_by_f = find_outages_by_f(history)
     boundaries = sorted({time for fault in faults for time in (fault.start, fault.end)})
 
-    def longest_after(time: Nanos) -> dict[str, Outage]:
+    def longest_after(time: Nanos, fault: FaultInterval) -> dict[str, Outage]:
         i = bisect_right(boundaries, time)
         until = boundaries[i] if i < len(boundaries) else _history_end(history) + 1
-        return {f: longest_outage(outages, time, until) for f, outages in outages_by_f.items()}
+        longest = {}
+        for f, outages in outages_by_f.items():
+            outage = longest_outage(outages, time, until)
+            longest[f] = Outage(fault.start, outage.end) if outage.began_before(fault) else outage
+        return longest
 
     return [
         FaultImpact(
-            fault, longest_after(fault.start), longest_after(fault.end) if fault.ended else None
+            fault,
+            longest_after(fault.start, fault),
+            longest_after(fault.end, fault) if fault.ended else None,
         )
         for fault in faults
     ]

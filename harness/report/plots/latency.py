@@ -169,14 +169,13 @@ def _draw_quantiles(
 
 def select_outages(fault_stalls: Sequence[FaultImpact], f: str) -> list[Outage]:
     """Return the longest outages of operation type `f` around faults, in time order."""
-    outages = set()
+    by_end: dict[Nanos, Outage] = {}  # A later fault has only the last part of a shared outage.
     for impact in fault_stalls:
         for by_operation in (impact.at_start, impact.at_end):
-            if by_operation and f in by_operation:
-                outages.add(by_operation[f])
+            if by_operation and f in by_operation and by_operation[f].length >= MIN_OUTAGE:
+                by_end.setdefault(by_operation[f].end, by_operation[f])
 
-    long_outages = [outage for outage in outages if outage.length >= MIN_OUTAGE]
-    longest = sorted(long_outages, key=lambda outage: -outage.length)[:MAX_OUTAGES]
+    longest = sorted(by_end.values(), key=lambda outage: -outage.length)[:MAX_OUTAGES]
     return sorted(longest, key=lambda outage: outage.start)
 
 

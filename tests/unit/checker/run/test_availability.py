@@ -217,6 +217,38 @@ def test_outage_just_before_a_fault_is_attributed_to_it() -> None:
     assert second["gap_at_start"]["write_ns"] == 700 * MS
 
 
+def test_outage_is_attributed_only_to_a_fault_whose_injection_had_begun() -> None:
+    def measure(invoked_at: int) -> Any:
+        kill = {"fault": "kill", "state": "installed", "targets": ["n1"]}
+        history = build_history(
+            ok_op(0, 1, 0, "write", 1),
+            ok_op(1_000, 5_000, 0, "write", 1),
+            [(invoked_at, "nemesis", "info", "kill", None)],
+            [(3_000, "nemesis", "info", "kill", kill)],
+        )
+        return run_checker(AvailabilityChecker(), history).data
+
+    late = measure(invoked_at=2_999)
+    assert late["longest_outage"] == "4 s, from 1 s, without a fault; it began before kill n1"
+    assert late["recovery"][0]["gap_at_start"] == {"write_ns": 2_000 * MS}
+    slow = measure(invoked_at=1_000)
+    assert slow["longest_outage"] == "4 s, from 1 s, during kill n1"
+    assert slow["recovery"][0]["gap_at_start"] == {"write_ns": 4_000 * MS}
+
+
+def test_wait_for_a_lock_does_not_prolong_the_failure_of_its_holder() -> None:
+    for error, outage_ms in (("client died", 0), ("unavailable", 10)):
+        history = build_history(
+            ok_op(0, 1, 0, "acquire", 1),
+            failed_op(10, 20, 0, "write", error),
+            ok_op(5, 4_000, 1, "acquire", 1),
+            fault_op(2_000, "kill", fault="kill", state="installed", targets=["n1"]),
+        )
+        data = run_checker(AvailabilityChecker(), history).data
+        assert data["longest_ns"] == outage_ms * MS
+        assert data["recovery"][0]["gap_at_start"]["acquire_ns"] == 0
+
+
 def test_longest_outage_is_the_time_for_which_a_modeled_server_was_down(seeds: Seeds) -> None:
     """The start-up, rejections and waits for a lock all last longer, but are no outages."""
     for seed in seeds(10):
