@@ -248,8 +248,13 @@ class PacketOptions(LinkFaultOptions):
             yield OptionError(("duplicate_delay",), "requires `duplicate`", OptionCode.MISSING_KEY)
         shape = self.link_shape()
         if not any(shape.values()):
-            message = "the fault has no effect, because all its values are zero"
-            yield OptionError((next(iter(shape)),), message)
+            key = next(iter(shape))
+            message = (
+                "the fault has no effect, because all its values are zero. For a baseline, remove "
+                "the faults from that cell of the plan's `matrix`, as in "
+                f"`include: {{nemesis.0.{key}: 0, nemesis: []}}`"
+            )
+            yield OptionError((key,), message)
         if 0 < (self.delay or 0) + (self.jitter or 0) < MS:
             name = "delay" if self.delay else "jitter"
             yield OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)

@@ -149,7 +149,7 @@ class PlanMatrix:
                 if rule.matches(values):
                     settings |= rule.settings
             selectors = [value.selector for name, value in values.items() if name not in selected]
-            cells.append(MatrixCell(tuple(selectors), settings))
+            cells.append(MatrixCell(tuple(selectors), _drop_keys_of_removed_faults(settings)))
         if not cells:
             message = "`matrix.exclude` leaves no cell to run"
             raise PlanError.from_location(self.location, message, OptionCode.CONFLICT)
@@ -243,6 +243,13 @@ class PlanMatrix:
                     if owners.setdefault(key, name) != name:
                         message = f"the dimension {owners[key]!r} also sets {key}"
                         raise _error(node, message, OptionCode.CONFLICT)
+
+
+def _drop_keys_of_removed_faults(settings: dict[str, PlanNode]) -> dict[str, PlanNode]:
+    """Omit keys such as `nemesis.0.delay` from a baseline, which is a cell with `nemesis: []`."""
+    if "nemesis" not in settings or settings["nemesis"].value != []:
+        return settings
+    return {key: node for key, node in settings.items() if not key.startswith("nemesis.")}
 
 
 def _read_display(matrix: PlanNode) -> MatrixDisplay:

@@ -150,3 +150,16 @@ def test_live_cells_run_one_at_a_time() -> None:
     assert ExecutorConfig(jobs=4).parallelism([simulated]) == 4
     assert ExecutorConfig(jobs=4).parallelism([simulated, live]) == 1
     assert ExecutorConfig(dask_scheduler="tcp://127.0.0.1:1").parallelism([live]) == 1
+
+
+def test_error_for_a_delay_of_zero_suggests_a_baseline_that_works() -> None:
+    matrix = "\n  nemesis.0.delay: [0, 10ms]\n  nemesis.0.targets: [n1]\n"
+    faults = "nemesis: [{fault: slow}]\n"
+    baseline = "include: {nemesis.0.delay: 0, nemesis: []}"
+    with pytest.raises(PlanError) as raised:
+        load(matrix + faults)
+    assert baseline in str(raised.value)
+
+    text = f"{matrix}  {baseline}\n{faults}"
+    assert [len(plan.nemesis) for plan in load(text)] == [0, 1]
+    assert [len(plan.nemesis) for plan in load(text, "nemesis.0.delay=0")] == [0]
