@@ -61,6 +61,10 @@ jobs:
       - name: Measure the claims of the lectures and papers
         timeout-minutes: 45
         run: .venv/bin/python -m bench.papers
+      - name: Run every cell of the experiments
+        if: always()
+        timeout-minutes: 10
+        run: .venv/bin/weaklink run plans/experiments --results-dir results/claims/runs
       - name: Upload the table, claims.md, with its plots
         if: always()
         uses: actions/upload-artifact@v4

@@ -120,6 +120,11 @@ def test_all_claims_are_measured() -> None:
 
 
 @pytest.mark.quick
+def test_all_experiments_run() -> None:
+    assert "plans/experiments" in find_step("claims", "weaklink run")["run"].split()
+
+
+@pytest.mark.quick
 @pytest.mark.parametrize("job", ["search", "claims", "report"])
 def test_results_are_always_uploaded(job: str) -> None:
     assert find_step(job, "upload-artifact")["if"] == "always()"
