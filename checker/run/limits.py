@@ -22,7 +22,7 @@ from weaklink.harness.analysis.outages import (
     find_longest_outage,
 )
 from weaklink.harness.analysis.performance import MIN_REQUESTS, find_percentile
-from weaklink.harness.analysis.phases import PhasedRequests, split_into_phases
+from weaklink.harness.analysis.phases import IMPRECISION_REASON, PhasedRequests, split_into_phases
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.served import is_answer, was_sent
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -164,10 +164,33 @@ class _MeasuredRun:
         if not self._requests.measure_duration(limit.phase):
             return _Assessment(Verdict.UNKNOWN, "the run has no such phase")
         if bound == "min_throughput":
-            return self._assess_throughput(limit, value)
-        if bound == "max_outage":
-            return self._assess_outages(limit, int(value))
-        return self._assess_latency(limit, _PERCENTILES[bound], int(value))
+            assessment = self._assess_throughput(limit, value)
+        elif bound == "max_outage":
+            assessment = self._assess_outages(limit, int(value))
+        else:
+            assessment = self._assess_latency(limit, _PERCENTILES[bound], int(value))
+        if assessment.verdict is Verdict.VALID and self._may_startup_hide_breach(bound, value):
+            return self._report_long_startup()
+        return assessment
+
+    def _may_startup_hide_breach(self, bound: str, value: float) -> bool:
+        """Return whether too much of the run was left out for the rest to meet a bound."""
+        wait = self._requests.startup_wait
+        if bound == "max_outage" and wait <= value:  # Even as an outage, it would be acceptable.
+            return False
+        return 2 * wait > self._requests.load_duration
+
+    def _report_long_startup(self) -> _Assessment:
+        wait = self._requests.startup_wait
+        observation = (
+            f"the requests of the start-up took most of the run ({format_duration(wait)}), with "
+            f"{self._requests.startup_unserved:,} unserved"
+        )
+        remedy = (
+            f"Increase `time_limit` to more than {format_duration(2 * wait)}. If the system is "
+            "overloaded, lower `concurrency` or `rate`."
+        )
+        return _Assessment(Verdict.UNKNOWN, observation, remedy=remedy)
 
     def _assess_latency(self, limit: PerformanceLimit, percent: int, allowed: Nanos) -> _Assessment:
         sample = self._requests.select(limit.phase, limit.operation)
@@ -199,8 +222,16 @@ class _MeasuredRun:
             observation = f"{format_duration(duration)} is too short to measure this throughput"
             return _Assessment(Verdict.UNKNOWN, observation)
         throughput = sample.successes * SECOND / duration
-        verdict = Verdict.VALID if throughput >= required else Verdict.INVALID
         details = {"throughput": throughput, "limit": required}
+
+        # A stall makes the figure imprecise too, but must still be able to breach the limit.
+        eventual_successes = max(sample.successes, len(sample.latencies) - sample.rejected)
+        is_far_too_low = 2 * eventual_successes * SECOND < required * duration
+        if not (is_far_too_low or self._requests.has_precise_throughput(limit.phase)):
+            observation = f"{throughput:,.1f}/s is imprecise, because {IMPRECISION_REASON}"
+            remedy = f"{_PHASE_REMEDIES[limit.phase]}, or lower `concurrency`."
+            return _Assessment(Verdict.UNKNOWN, observation, details, remedy)
+        verdict = Verdict.VALID if throughput >= required else Verdict.INVALID
         return _Assessment(verdict, f"the throughput was {throughput:,.1f}/s", details)
 
     def _assess_outages(self, limit: PerformanceLimit, allowed: Nanos) -> _Assessment:

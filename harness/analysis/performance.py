@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.phases import PhasedRequests, PhasePeriod, RequestSample
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.performance import MessageCounters, RunPhase
+from weaklink.harness.contracts.performance import BusyTimeCounters, MessageCounters, RunPhase
 from weaklink.harness.history.node_state import NodeId
 
 MIN_REQUESTS = {50: 5, 95: 20, 99: 100, 100: 1}  # What each percentile needs.
@@ -77,6 +77,13 @@ class MessageFigures(Struct, frozen=True):
     busiest_per_operation: float
 
 
+class NodeUtilization(Struct, frozen=True):
+    """The share of a phase, from 0 to 1, that a node spent on the plan's service times."""
+
+    node: NodeId
+    share: float
+
+
 class PhaseFigures(Struct, frozen=True):
     """The performance in one phase.
 
@@ -85,12 +92,16 @@ class PhaseFigures(Struct, frozen=True):
         total: The figures of all operations together.
         operations: The figures of each operation. All phases of a run have the same names.
         messages: None unless the nodes are simulated state machines, and an operation succeeded.
+        utilization: That of the busiest node. None unless the plan has service times.
+        has_precise_throughput: Whether the phase was long enough to measure throughput.
     """
 
     duration_ns: Nanos
     total: OperationFigures
     operations: Mapping[str, OperationFigures]
     messages: MessageFigures | None = None
+    utilization: NodeUtilization | None = None
+    has_precise_throughput: bool = True
 
 
 class ThroughputBasis(StrEnum):
@@ -138,6 +149,7 @@ def measure_performance(
     basis: ThroughputBasis = ThroughputBasis.MEASURED,
     requested_rate: float | None = None,
     counters: MessageCounters | None = None,
+    busy_times: BusyTimeCounters | None = None,
 ) -> RunPerformance:
     """Compute the figures of each phase that a run has."""
     names = requests.list_operations()
@@ -150,8 +162,18 @@ def measure_performance(
         messages = None
         if counters and total.successes:
             messages = _count_messages(counters, requests.list_periods(phase), total.successes)
+        utilization = None
+        if busy_times:
+            utilization = _find_busiest_node(busy_times, requests.list_periods(phase), duration)
         operations = {name: _summarize(requests.select(phase, name), duration) for name in names}
-        phases[phase] = PhaseFigures(duration, _summarize(total, duration), operations, messages)
+        phases[phase] = PhaseFigures(
+            duration,
+            _summarize(total, duration),
+            operations,
+            messages,
+            utilization,
+            requests.has_precise_throughput(phase),
+        )
     return RunPerformance(
         phases, requests.startup, requested_rate, basis, requests.startup_unserved
     )
@@ -203,3 +225,17 @@ def _count_messages(
 
     busiest = max(counters.replicas, key=count_sent)
     return MessageFigures(count_sent(None) / successes, busiest, count_sent(busiest) / successes)
+
+
+def _find_busiest_node(
+    counters: BusyTimeCounters, periods: Sequence[PhasePeriod], duration: Nanos
+) -> NodeUtilization:
+    def measure_busy_time(node: NodeId) -> Nanos:
+        return sum(
+            counters.measure_until(period.end, node) - counters.measure_until(period.start, node)
+            for period in periods
+        )
+
+    busiest = max(counters.nodes, key=measure_busy_time)
+    # A message counts in full when its service begins, so the sum can exceed the phase.
+    return NodeUtilization(busiest, min(1.0, measure_busy_time(busiest) / duration))

@@ -19,6 +19,13 @@ from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import EVENT_LIMIT_F, FAIL, OK
 
+# The requests in progress at either end of a phase change its throughput by about the ratio of
+# their latency to its length. Queues also take several latencies to reach their steady state.
+MIN_LATENCIES = 20
+IMPRECISION_REASON = (
+    f"the phase lasted less than {MIN_LATENCIES} times the median latency of its slowest operation"
+)
+
 
 class PhasePeriod(NamedTuple):
     """An uninterrupted part of a phase."""
@@ -82,12 +89,17 @@ class PhasedRequests(Struct, frozen=True):
         samples: The requests by phase and operation. There is no entry for `RunPhase.ALL`.
         startup: The length of the start-up.
         startup_unserved: The number of unserved requests that were left out with the start-up.
+        startup_wait: The time from the first request until the start-up was over, and the last of
+            those unserved requests had ended.
+        load_duration: The time from the first request to the end of the last period.
     """
 
     periods: Sequence[PhasePeriod] = ()
     samples: Mapping[RunPhase, Mapping[str, RequestSample]] = {}
     startup: Nanos = 0
     startup_unserved: int = 0
+    startup_wait: Nanos = 0
+    load_duration: Nanos = 0
 
     def list_periods(self, phase: RunPhase) -> list[PhasePeriod]:
         """Return the periods of which a phase consists."""
@@ -111,6 +123,20 @@ class PhasedRequests(Struct, frozen=True):
                 if operation in (name, None):
                     selected.extend(sample)
         return selected
+
+    def has_precise_throughput(self, phase: RunPhase) -> bool:
+        """Return whether a phase lasted `MIN_LATENCIES` times the median latency of each operation.
+
+        The slowest operation decides for all, since a client that waits for it sends nothing else.
+        """
+        medians = []
+        for name in self.list_operations():
+            latencies = sorted(self.select(phase, name).latencies)
+            if latencies:
+                medians.append(latencies[(len(latencies) - 1) // 2])
+        if not medians:  # Any successes are those of requests from before the phase.
+            return not self.select(phase).successes
+        return self.measure_duration(phase) >= MIN_LATENCIES * max(medians)
 
 
 def split_into_phases(
@@ -140,13 +166,13 @@ def split_into_phases(
     if periods:
         return _assign_requests(calls, periods)
     if start >= end:
-        return PhasedRequests(startup=start, startup_unserved=_count_unserved(calls))
+        return PhasedRequests(startup=start, startup_unserved=len(_list_unserved(calls)))
     return PhasedRequests()
 
 
-def _count_unserved(calls: Iterable[Call]) -> int:
+def _list_unserved(calls: Iterable[Call]) -> list[Call]:
     sent = (call for call in calls if was_sent(call.last_op))
-    return sum(call.completion is None or not is_answer(call.completion) for call in sent)
+    return [call for call in sent if call.completion is None or not is_answer(call.completion)]
 
 
 def _find_startup_end(calls: Sequence[Call]) -> Nanos:
@@ -221,7 +247,18 @@ def _assign_requests(calls: Sequence[Call], periods: Sequence[PhasePeriod]) -> P
             sample.latencies.append(completed_at - invoked_at)
         else:
             sample.add_unsuccessful(call)
-    return PhasedRequests(periods, samples, starts[0], _count_unserved(startup_calls))
+
+    unserved = _list_unserved(startup_calls)
+    wait_ends = [end if call.completion is None else call.completion.time for call in unserved]
+    first_request = calls[0].invoke.time
+    return PhasedRequests(
+        periods,
+        samples,
+        startup=starts[0],
+        startup_unserved=len(unserved),
+        startup_wait=max(first_request, starts[0], *wait_ends) - first_request,
+        load_duration=end - first_request,
+    )
 
 
 def _has_fault(periods: Sequence[PhasePeriod]) -> bool:

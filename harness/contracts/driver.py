@@ -19,7 +19,7 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, TriggerFilter
-from weaklink.harness.contracts.performance import MessageCounters
+from weaklink.harness.contracts.performance import BusyTimeCounters, MessageCounters
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
@@ -238,6 +238,7 @@ class DriverResult(Struct, frozen=True):
         stop_reason: Why the driver abandoned the run before its end, or None if it did not.
         liveness: The result of the `liveness` check, or None if it did not apply.
         message_counters: The messages sent over time, or None if the driver does not count them.
+        busy_times: How long the nodes were busy, if they have service times.
     """
 
     node_states: Mapping[NodeId, NodeState]
@@ -250,6 +251,7 @@ class DriverResult(Struct, frozen=True):
     stop_reason: str | None = None
     liveness: CheckResult | None = None
     message_counters: MessageCounters | None = None
+    busy_times: BusyTimeCounters | None = None
 
 
 class DriverStatus(Struct, frozen=True):

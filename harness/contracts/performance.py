@@ -112,3 +112,24 @@ class MessageCounters:
         if replica is None:
             return self._totals[reading]
         return self._sent[reading * len(self.replicas) + self.replicas.index(replica)]
+
+
+@dataclass
+class BusyTimeCounters:
+    """Readings of how much service time each of `nodes` had used."""
+
+    nodes: Sequence[NodeId]
+    _times: array[int] = field(default_factory=lambda: array("q"))
+    _busy: array[int] = field(default_factory=lambda: array("q"))  # By reading, and then node.
+
+    def record(self, time: Nanos, by_node: list[Nanos]) -> None:
+        """Add a reading, which must not be earlier than the previous one."""
+        self._times.append(time)
+        self._busy.fromlist(by_node)
+
+    def measure_until(self, time: Nanos, node: NodeId) -> Nanos:
+        """Return a node's service time at the last reading up to `time`."""
+        reading = bisect_right(self._times, time) - 1
+        if reading < 0:
+            return 0
+        return self._busy[reading * len(self.nodes) + self.nodes.index(node)]

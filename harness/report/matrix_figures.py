@@ -11,6 +11,7 @@ from weaklink.harness.analysis.performance import MIN_REQUESTS, OperationFigures
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
+from weaklink.harness.report.performance_text import IMPRECISE_MARK
 from weaklink.harness.store.matrix_record import MatrixRun
 
 NO_VALUE = "-"
@@ -78,7 +79,15 @@ class FigureColumn(NamedTuple):
         is_time = self.figure in PERCENTILES or self.figure is MatrixFigure.OUTAGE
         if is_time and math.isfinite(summary.median):
             text += " ms"
+        if self.is_imprecise(runs):
+            text = IMPRECISE_MARK + text
         return text if low == high else f"{text} ({low}-{high})"
+
+    def is_imprecise(self, runs: Sequence[MatrixRun]) -> bool:
+        """Return whether this is a throughput that one of the runs measured too briefly."""
+        if self.figure is not MatrixFigure.THROUGHPUT:
+            return False
+        return not all(phase.has_precise_throughput for phase in select_phases(runs, self.phase))
 
     def _measure(self, run: MatrixRun) -> float | None:
         if self.figure is MatrixFigure.ROLE_CHANGES:
@@ -110,6 +119,11 @@ def select_phase(run: MatrixRun, phase: RunPhase) -> PhaseFigures | None:
     """Return a run's figures in a phase. A run without faults is the baseline for every phase."""
     phases = run.performance.phases
     return phases.get(RunPhase.ALL if is_fault_free(run) else phase)
+
+
+def select_phases(runs: Sequence[MatrixRun], phase: RunPhase) -> list[PhaseFigures]:
+    """Return the figures of those runs that have a phase."""
+    return [figures for run in runs if (figures := select_phase(run, phase))]
 
 
 def is_fault_free(run: MatrixRun) -> bool:

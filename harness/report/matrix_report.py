@@ -100,10 +100,14 @@ def _list_figures(run: MatrixRun) -> Iterator[dict[str, Any]]:
                 else:
                     row[name] = value
             row["throughput_basis"] = run.performance.basis
+            row["has_precise_throughput"] = phase.has_precise_throughput
             if operation == ALL_OPERATIONS:
                 row["requested_rate"] = run.performance.requested_rate
                 if phase.messages:
                     row["messages_per_op"] = phase.messages.per_operation
                     row["busiest_node"] = phase.messages.busiest_node
                     row["busiest_node_messages_per_op"] = phase.messages.busiest_per_operation
+                if phase.utilization:
+                    row["most_utilized_node"] = phase.utilization.node
+                    row["utilization"] = phase.utilization.share
             yield row

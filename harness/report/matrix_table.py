@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from statistics import median
 from typing import NamedTuple
 
-from weaklink.harness.analysis.performance import ThroughputBasis
+from weaklink.harness.analysis.performance import PhaseFigures, ThroughputBasis
+from weaklink.harness.analysis.phases import IMPRECISION_REASON
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
@@ -23,19 +24,22 @@ from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix_figures import (
     NO_VALUE,
+    PERCENTILES,
     RUN_FIGURES,
     FigureColumn,
     format_number,
     is_fault_free,
     select_phase,
+    select_phases,
 )
-from weaklink.harness.report.performance_text import describe_long_startup
+from weaklink.harness.report.performance_text import (
+    describe_long_startup,
+    find_slowest_operation,
+    format_utilization,
+)
 from weaklink.harness.store.matrix_record import CellLabels, MatrixRecord, MatrixRun
 
-MAX_DEFAULT_OPERATIONS = 3  # A workload with more is shown in total.
-# The requests in progress at either end of a phase can change its throughput by about the ratio of
-# their latency to its length.
-MIN_LATENCIES = 10
+MAX_DEFAULT_OPERATIONS = 3  # Of more, only the total and the slowest are shown.
 _PHASE_DESCRIPTIONS = {
     RunPhase.BEFORE: "before the first fault",
     RunPhase.DURING: "during the faults",
@@ -119,12 +123,12 @@ class MatrixTable:
         self._is_unpaced = any(run.performance.requested_rate is None for run in self._measured)
         self.figures = record.display.figures or self._choose_figures()
         self.phase = record.display.phase or self._choose_phase()
-        operations = record.display.operations or self._choose_operations()
         self.columns: list[FigureColumn] = []
         for figure in self.figures:
             if figure in RUN_FIGURES:
                 self.columns.append(FigureColumn(figure, self.phase))
             elif figure is not MatrixFigure.VERDICT:
+                operations = record.display.operations or self._choose_operations(figure)
                 self.columns += [FigureColumn(figure, self.phase, name) for name in operations]
 
     def _choose_figures(self) -> tuple[MatrixFigure, ...]:
@@ -139,12 +143,15 @@ class MatrixTable:
             return RunPhase.DURING
         return RunPhase.ALL
 
-    def _choose_operations(self) -> Sequence[str]:
+    def _choose_operations(self, figure: MatrixFigure) -> Sequence[str]:
+        """Show latencies by operation, since a percentile of their total hides slow writes."""
+        if figure not in PERCENTILES or not self._has_one_workload:
+            return [ALL_OPERATIONS]
         names = self._list_operations()
-        is_about_latency = self._has_one_workload and MatrixFigure.THROUGHPUT not in self.figures
-        if is_about_latency and 0 < len(names) <= MAX_DEFAULT_OPERATIONS:
+        if 0 < len(names) <= MAX_DEFAULT_OPERATIONS:
             return names
-        return [ALL_OPERATIONS]
+        slowest = find_slowest_operation(select_phases(self._measured, self.phase))
+        return [ALL_OPERATIONS, slowest] if slowest else [ALL_OPERATIONS]
 
     def _list_operations(self) -> list[str]:
         phases = [phase for run in self._measured for phase in run.performance.phases.values()]
@@ -184,6 +191,11 @@ class MatrixTable:
         role changes are added, since a latency is misleading without them.
         """
         texts = {column.heading: self._format_column(column) for column in self.columns}
+        phases_by_row = [select_phases(row.runs, self.phase) for row in self.rows]
+        if MatrixFigure.BUSIEST_NODE_MESSAGES in self.figures:
+            texts["sent most"] = list(map(_name_top_senders, phases_by_row))
+        if any(phase.utilization for phases in phases_by_row for phase in phases):
+            texts["busiest node"] = list(map(format_utilization, phases_by_row))
         if any(run.performance.requested_rate for run in self._measured):
             texts["requests/s"] = list(map(self._format_rate, self.rows))
         if self._has_faults:
@@ -244,15 +256,15 @@ class MatrixTable:
             text += ". Each figure is the median of the seeds, with their range"
         yield f"{text}."
 
+        if short := list(filter(self._is_too_short, self._measured)):
+            yield (
+                f"Warning{self._describe_example(short)}: throughput is imprecise, "
+                f"because {IMPRECISION_REASON}. Increase `time_limit`, or the "
+                "`duration` of the faults."
+            )
         compares_throughput = (
             MatrixFigure.THROUGHPUT in self.figures and MatrixFigure.VERDICT not in self.figures
         )
-        if compares_throughput and (short := list(filter(self._is_too_short, self._measured))):
-            yield (
-                f"Warning{self._describe_example(short)}: throughput is imprecise, because the "
-                f"measurement lasted less than {MIN_LATENCIES} times the median latency. Increase "
-                "`time_limit`."
-            )
         has_warning = any(NoteCode.UNLIMITED_CAPACITY in run.remarks for run in self._measured)
         irrelevant = []
         if not (compares_throughput or has_warning):
@@ -263,10 +275,7 @@ class MatrixTable:
                 yield f"{note}{self._describe_scope(runs)}."
 
     def _is_too_short(self, run: MatrixRun) -> bool:
-        figures = select_phase(run, self.phase)
-        if figures is None or figures.total.p50_ns is None:
-            return False
-        return figures.duration_ns < MIN_LATENCIES * figures.total.p50_ns
+        return any(column.is_imprecise([run]) for column in self.columns)
 
     def list_notes(self) -> list[str]:
         """Return what a reader needs to know about the figures, and the remarks of the runs."""
@@ -313,6 +322,11 @@ class MatrixTable:
             return ""
         cells = dict.fromkeys(f"[{self.describe_cell(run.cell)}]" for run in runs)
         return f" (for {join_truncated(cells)})"
+
+
+def _name_top_senders(phases: Sequence[PhaseFigures]) -> str:
+    nodes = {phase.messages.busiest_node for phase in phases if phase.messages}
+    return " or ".join(sorted(nodes)) or NO_VALUE
 
 
 def _format_longest_startup(row: MatrixRow) -> str:

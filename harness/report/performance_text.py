@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from math import inf
 from typing import NamedTuple
 
 from weaklink.harness.analysis.operation_counts import OperationCounts
@@ -13,6 +14,7 @@ from weaklink.harness.analysis.performance import (
     RunPerformance,
     ThroughputBasis,
 )
+from weaklink.harness.analysis.phases import IMPRECISION_REASON
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.history.formatting import pluralize, sanitize_line
@@ -25,6 +27,7 @@ BASIS_LABELS = {
     ThroughputBasis.SERVICE_TIMES: "simulated, with the plan's service times",
     ThroughputBasis.UNLIMITED_CAPACITY: "simulated, with unlimited capacity",
 }
+IMPRECISE_MARK = "~"
 _TOO_FEW = "-"
 _UNSERVED = "unserved"
 _LONG_STARTUP = 2 * SECOND  # A summary mentions a longer one.
@@ -51,20 +54,28 @@ def summarize_performance(
 ) -> list[str]:
     """Return aligned lines with a row for each operation, and a column for each phase.
 
-    `counts` has the outcomes of the whole run. Many operations are added up in one row.
+    `counts` has the outcomes of the whole run. Many operations are added up in one row, and
+    only the slowest gets its own.
     """
     phases = _name_phases(performance)
-    rows = [["p50/p99, throughput", *phases]]
+    rows = [["median latency, ok/s", *phases]]
+    names = list(counts)
     if len(counts) > MAX_BRIEF_OPERATIONS:
         label = _label_row(f"{len(counts)} types", list(counts.values()))
-        rows.append([label, *(_format_cell(phase.total) for phase in phases.values())])
-    else:
-        for name, count in counts.items():
-            figures = [phase.operations.get(name, OperationFigures()) for phase in phases.values()]
-            cells = list(map(_format_cell, figures))
-            if count.ok and name not in performance.phases[RunPhase.ALL].operations:
-                cells = ["only in start-up or final reads"] + [""] * (len(phases) - 1)
-            rows.append([_label_row(name, [count]), *cells])
+        rows.append([label, *(_format_cell(phase.total, phase) for phase in phases.values())])
+        slowest = find_slowest_operation(phases.values())
+        names = [name for name in names if name == slowest]
+    for name in names:
+        cells = [
+            _format_cell(phase.operations.get(name, OperationFigures()), phase)
+            for phase in phases.values()
+        ]
+        if counts[name].ok and name not in performance.phases[RunPhase.ALL].operations:
+            cells = ["only in start-up or final reads"] + [""] * (len(phases) - 1)
+        title = name if len(names) == len(counts) else f"{name} (slowest)"
+        rows.append([_label_row(title, [counts[name]]), *cells])
+    if any(phase.utilization for phase in phases.values()):
+        rows.append(["busiest node", *(format_utilization([phase]) for phase in phases.values())])
 
     remarks = []
     if performance.requested_rate:
@@ -74,7 +85,29 @@ def summarize_performance(
 
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-    return [*lines, "; ".join(remarks)]
+    lines.append("; ".join(remarks))
+    if not all(phase.has_precise_throughput for phase in phases.values()):
+        lines.append(f"{IMPRECISE_MARK} imprecise: {IMPRECISION_REASON}")
+    return lines
+
+
+def find_slowest_operation(phases: Iterable[PhaseFigures]) -> str | None:
+    """Return the operation with the highest median in any phase, or None if none has a median."""
+    medians = []
+    for phase in phases:
+        for name, figures in phase.operations.items():
+            if figures.requests >= MIN_REQUESTS[50]:
+                medians.append((inf if figures.p50_ns is None else figures.p50_ns, name))
+    return max(medians)[1] if medians else None
+
+
+def format_utilization(phases: Iterable[PhaseFigures]) -> str:
+    """Name the node that was busiest in any of these phases, as in "n2, 98% busy"."""
+    measured = [phase.utilization for phase in phases if phase.utilization]
+    if not measured:
+        return "-"
+    highest = max(measured, key=lambda utilization: utilization.share)
+    return f"{sanitize_line(highest.node)}, {highest.share:.0%} busy"
 
 
 def describe_long_startup(performance: RunPerformance) -> str:
@@ -101,9 +134,13 @@ def tabulate_performance(performance: RunPerformance) -> PerformanceTable:
         if messages := phase.messages:
             remark += (
                 f"; {_round(messages.per_operation)} messages per successful operation, "
-                f"{_round(messages.busiest_per_operation)} of them from the busiest replica, "
-                f"{messages.busiest_node}"
+                f"{_round(messages.busiest_per_operation)} of them from {messages.busiest_node}, "
+                "which sent the most"
             )
+        if phase.utilization:
+            remark += f"; busiest node: {format_utilization([phase])}"
+        if not phase.has_precise_throughput:
+            remark += f"; ok/s is imprecise, because {IMPRECISION_REASON}"
         rows = [_list_cells(name, figures) for name, figures in phase.operations.items()]
         if len(rows) > 1:
             rows.append(_list_cells("all", phase.total))
@@ -141,22 +178,31 @@ def _label_row(name: str, counts: Sequence[OperationCounts]) -> str:
     return f"{sanitize_line(name)}: {share} ok"
 
 
-def _format_cell(figures: OperationFigures) -> str:
-    """Format an operation's latency, throughput and unserved requests in one phase.
+def _format_latency(figures: OperationFigures) -> str:
+    """Format the median and any p99, or else say why there is no median.
 
-    >>> _format_cell(OperationFigures(ok=97, timeouts=3, throughput=9.7, p50_ns=1_830_000))
-    '1.8 ms/unserved, 9.7/s, 3 timeouts'
+    >>> _format_latency(OperationFigures(ok=100, p50_ns=1_830_000, p99_ns=51 * MS))
+    '1.8 ms (p99 51)'
+    >>> _format_latency(OperationFigures(ok=3)), _format_latency(OperationFigures(timeouts=9))
+    ('only 3 sent', 'none served')
     """
+    if figures.requests < MIN_REQUESTS[50]:
+        return f"only {figures.requests} sent"
+    if figures.p50_ns is None:
+        return "none served" if figures.unserved == figures.requests else "most unserved"
+    median = f"{_round(figures.p50_ns / MS)} ms"
+    if figures.p99_ns is None:
+        return median
+    return f"{median} (p99 {_round(figures.p99_ns / MS)})"
+
+
+def _format_cell(figures: OperationFigures, phase: PhaseFigures) -> str:
+    """Format an operation's latency, throughput and unserved requests in one phase."""
     if not (figures.requests or figures.throughput):
         return "none sent"
-    median = _format_percentile(figures, 50, figures.p50_ns)
-    tail = _format_percentile(figures, 99, figures.p99_ns)
-    latency = f"{median}/{tail} ms"
-    if median == _UNSERVED:
-        latency = _UNSERVED
-    elif tail == _UNSERVED:
-        latency = f"{median} ms/{tail}"
-    parts = [latency, f"{_round(figures.throughput)}/s"]
+    parts = [_format_latency(figures)] if figures.requests else []
+    mark = "" if phase.has_precise_throughput else IMPRECISE_MARK
+    parts.append(f"{mark}{_round(figures.throughput)}/s")
     if figures.timeouts:
         parts.append(pluralize(figures.timeouts, "timeout"))
     if errors := figures.failed + figures.unknown:

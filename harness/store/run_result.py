@@ -216,8 +216,25 @@ def compare_all_with_expected(
             is_property=name in plan.declared_checks or "failed_queries" in result.data,
             is_disabled=name in disabled and result.verdict == Verdict.VALID,
         )
-        for name, result in results.items()
+        for name, result in _separate_gaps_from_violations(results).items()
     }
+
+
+def _separate_gaps_from_violations(results: Mapping[str, CheckResult]) -> dict[str, CheckResult]:
+    """Move the gaps of each invalid check to the completeness check.
+
+    A violation that the plan expects or accepts would otherwise let the run pass despite them.
+    """
+    separated = dict(results)
+    for name, result in results.items():
+        if result.verdict != Verdict.INVALID or not result.gaps:
+            continue
+        completeness = separated.get(COMPLETENESS_CHECK, CheckResult(Verdict.VALID))
+        # A saved run that is checked again has these gaps in both places.
+        gaps = {(gap.code, gap.message): gap for gap in (*completeness.gaps, *result.gaps)}
+        separated[COMPLETENESS_CHECK] = replace(completeness, gaps=tuple(gaps.values()))
+        separated[name] = replace(result, gaps=())
+    return separated
 
 
 def compare_with_expected(

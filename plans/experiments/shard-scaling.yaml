@@ -12,7 +12,7 @@ system:
   lease: 600s
   failure_timeout: 300s
 workload: {name: register, keys: 640, read_ratio: 0}
-time_limit: 8s
+time_limit: 9s
 concurrency: 80
 rate: unlimited
 service_times: {request/write: 5ms, update: 5ms}

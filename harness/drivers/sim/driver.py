@@ -37,7 +37,7 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     RunAdminOp,
 )
-from weaklink.harness.contracts.performance import MessageCounters
+from weaklink.harness.contracts.performance import BusyTimeCounters, MessageCounters
 from weaklink.harness.contracts.state_machine import find_diverged_nodes
 from weaklink.harness.contracts.system import NullInvariantChecker, StateMachineSystem
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
@@ -167,6 +167,10 @@ class SimRun:
             node for node in self.cluster.nodes.values() if node.name not in config.system.managers
         ]
         self._message_counters = MessageCounters([node.name for node in self._replicas])
+        self._services = {
+            name: node.service for name, node in self.cluster.nodes.items() if node.service
+        }
+        self._busy_times = BusyTimeCounters(list(self._services)) if self._services else None
 
     def _create_liveness_monitor(self) -> LivenessMonitor | None:
         """Return a monitor, unless the run is outside the conditions of the system's rule."""
@@ -237,6 +241,7 @@ class SimRun:
             stop_reason=self._stop_reason,
             liveness=self._liveness.get_result() if self._liveness else None,
             message_counters=self._message_counters,
+            busy_times=self._busy_times,
         )
 
     def call_periodically(self, interval: Nanos, callback: Callable[[], None]) -> None:
@@ -339,7 +344,7 @@ class SimRun:
                     max(command.time + self._options.warmup, sim.now), self._wake, self._wake_id
                 )
             elif kind is InjectCommand:
-                self._read_message_counters(self.time())
+                self._read_counters(self.time())
                 self._nemesis.submit(command.op)
             elif kind is StopCommand:
                 self._is_workload_running = False
@@ -385,13 +390,15 @@ class SimRun:
         if self._liveness and op.is_client:
             self._liveness.on_completion(op)
         now = self._sim.now - self._options.warmup
-        self._read_message_counters(now)
+        self._read_counters(now)
         self._commands.extend(self._interpreter.on_completion(op, now))
 
-    def _read_message_counters(self, now: Nanos) -> None:
-        """Record the message counts at an event with which a phase of the run may begin or end."""
+    def _read_counters(self, now: Nanos) -> None:
+        """Record the nodes' work so far, at an event with which a phase may begin or end."""
         by_replica = [node.sent_count for node in self._replicas]
         self._message_counters.record(now, self._sim.message_count, by_replica)
+        if self._busy_times:
+            self._busy_times.record(now, [service.busy_time for service in self._services.values()])
 
     def _report_observation(self, op: Op) -> None:
         self._commands.extend(self._interpreter.on_observation(op, self.time()))

@@ -31,6 +31,7 @@ def measure_run(run: FinishedRun) -> RunPerformance:
         find_basis(plan, run.driver_result.metrics),
         rate if is_paced else None,
         run.driver_result.message_counters,
+        run.driver_result.busy_times,
     )
 
 

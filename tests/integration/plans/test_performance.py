@@ -15,9 +15,10 @@ from tests.support.seeds import Seeds
 from weaklink.harness.analysis.performance import ThroughputBasis
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.summary import format_checks
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
@@ -77,6 +78,7 @@ def test_saved_figures_agree_with_the_saved_history(seeds: Seeds, tmp_path: Path
         assert set(phases) == set(filter(oracle.measure_duration, RunPhase))
         for name, phase in phases.items():
             assert phase["duration_ns"] == oracle.measure_duration(name)
+            assert phase["has_precise_throughput"] == oracle.has_precise_throughput(name)
             for f in ("read", "write", "cas", None):
                 figures = phase["operations"][f] if f else phase["total"]
                 assert figures == oracle.compute_figures(name, f)
@@ -118,7 +120,7 @@ def test_breach_is_shown_saved_and_shrunk_without_changing_the_load(tmp_path: Pa
     assert result.signature.endswith(
         'limits: latency-too-high(bound="p50", operation="write", phase="during")'
     )
-    assert any("302/- ms" in line for line in format_checks(result.results, result.evidence))
+    assert any("302 ms, ~" in line for line in format_checks(result.results, result.evidence))
     assert result.directory is not None
     assert '<td class="number">302</td>' in (result.directory / "report.html").read_text()
     rechecked = recheck_run(result.directory)
@@ -155,9 +157,45 @@ def test_busy_chain_sends_two_messages_per_node_and_has_unlimited_capacity() -> 
 
 
 def test_modeled_capacity_bounds_the_throughput_and_needs_no_warning() -> None:
-    result = run(rate="unlimited", service_times={"request": "20ms"}, limits={"min_throughput": 50})
+    result = run(
+        rate="unlimited",
+        service_times={"request": "20ms"},
+        limits={"min_throughput": 50},
+        time_limit="8s",
+    )
     assert result.exit_code == EXIT_OK and not result.notes
     assert result.evidence.performance.phases[RunPhase.ALL].total.throughput <= 150
+
+
+def test_summary_names_the_node_that_used_the_most_service_time() -> None:
+    result = run(
+        workload={"name": "load", "read_ratio": 0},
+        rate=50,
+        service_times={"update": "1ms", "nodes": {"n2": 10}},
+    )
+    phase = result.evidence.performance.phases[RunPhase.ALL]
+    assert phase.utilization and phase.utilization.node == "n2"
+    assert phase.utilization.share == pytest.approx(phase.total.throughput * 0.01, rel=0.05)
+    lines = format_checks(result.results, result.evidence)
+    assert any("busiest node" in line and "n2" in line for line in lines)
+
+
+@pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])
+def test_first_election_does_not_keep_a_run_from_meeting_its_limits(system: str) -> None:
+    result = run(system=system, limits={"p95": "50ms", "max_outage": "100ms", "min_throughput": 50})
+    assert result.results["limits"].verdict == "valid"
+
+
+def test_expected_breach_does_not_excuse_a_limit_that_was_not_measured(tmp_path: Path) -> None:
+    limits = [{"p50": "1us"}, {"phase": "during", "p50": "1s"}]
+    plan = PLAN | {"limits": limits, "expect": {"limits": "invalid"}, "rate": 20}
+    result = weaklink.run(plan, results_dir=tmp_path)
+    assert result.exit_code == EXIT_UNKNOWN and result.results["limits"].verdict == "invalid"
+    assert result.directory is not None
+    outcomes = recheck_run(result.directory, accept_gaps=[GapCode.CHECK_SKIPPED]).outcomes
+    assert len(outcomes["completeness"].gaps) == 1
+    assert not any(outcome.exit_code for outcome in outcomes.values())
+    assert run(**plan | {"limits": limits[:1]}).exit_code == EXIT_OK
 
 
 def test_short_run_with_many_clients_reaches_the_modeled_capacity() -> None:

@@ -9,6 +9,7 @@ import json
 from collections import Counter
 from itertools import pairwise
 from math import inf
+from statistics import median_low
 from typing import Any, NamedTuple
 
 PERCENTILES = {"p50_ns": (50, 5), "p95_ns": (95, 20), "p99_ns": (99, 100), "max_ns": (100, 1)}
@@ -79,6 +80,15 @@ class PerformanceOracle:
             ]
             figures[name] = covering[0] if len(members) >= needed and covering[0] < inf else None
         return figures
+
+    def has_precise_throughput(self, phase: str) -> bool:
+        latencies: dict[str, list[int]] = {}
+        for request in self._requests:
+            if request.outcome in SERVED and phase in (self._classify(request), "all"):
+                latencies.setdefault(request.f, []).append(request.end - request.start)
+        if not latencies:
+            return not self.compute_figures(phase, None)["throughput"]
+        return self.measure_duration(phase) >= 20 * max(map(median_low, latencies.values()))
 
     def _overlaps_fault(self, request: _Request) -> bool:
         return any(start <= request.end and request.start < end for start, end in self._faults)

@@ -88,7 +88,20 @@ def test_throughput_counts_the_completions_within_the_phase() -> None:
     assert check([FAULT, *READS], phase="during", min_throughput=10.1) == "invalid"
     held = [keyed_op(4_000, 6_100, process, "write") for process in range(1, 30)]
     rows = [FAULT, *READS, *held]
-    assert check(rows, operation="write", phase="during", min_throughput=2) == "invalid"
+    assert check(rows, operation="write", phase="during", min_throughput=2) == "unknown"
+    assert check(rows, operation="write", phase="during", min_throughput=20) == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("write_ms", "verdicts"),
+    [(150, ["valid", "invalid", "invalid"]), (151, ["unknown", "unknown", "invalid"])],
+)
+def test_imprecise_throughput_decides_only_if_it_is_far_too_low(
+    write_ms: int, verdicts: list[str]
+) -> None:
+    rows = [FAULT, *READS, keyed_op(4_000, 4_000 + write_ms, 1, "write")]
+    for required, verdict in zip((10, 20, 21), verdicts, strict=True):
+        assert check(rows, operation="read", phase="during", min_throughput=required) == verdict
 
 
 @pytest.mark.parametrize(
@@ -106,3 +119,29 @@ def test_start_up_and_final_reads_have_no_latency() -> None:
     rows = [keyed_op(0, 900, 1, "read"), *READS[10:], keyed_op(15_000, 16_000, 1, "read")]
     assert check(rows, max_latency="1ms") == "valid"
     assert check([*rows, keyed_op(9_999, 11_000, 2, "read")], max_latency="1s") == "invalid"
+
+
+@pytest.mark.parametrize("bound", [{"p50": "1ms"}, {"max_outage": "100ms"}, {"min_throughput": 5}])
+@pytest.mark.parametrize(
+    ("startup_ms", "verdict"), [(500, "valid"), (4_900, "valid"), (5_000, "unknown")]
+)
+def test_run_that_was_mostly_start_up_meets_no_limit(
+    bound: dict[str, Any], startup_ms: int, verdict: str
+) -> None:
+    reads = READS[startup_ms // 100 :]
+    refused = [
+        keyed_op(at, at + 1, 1, "read", outcome="fail", error="unavailable")
+        for at in range(0, startup_ms, 50)
+    ]
+    held = keyed_op(0, startup_ms, 1, "read")
+    lost = keyed_op(0, startup_ms, 1, "read", outcome="fail", error="timeout")
+    for rows in ([*refused, *reads], [held, *reads], [lost, *READS]):
+        assert check(rows, **bound) == verdict
+    assert check(reads, **bound) == "valid"  # No client was waiting.
+
+
+def test_long_start_up_hides_no_breach_and_can_be_an_acceptable_outage() -> None:
+    rows = [keyed_op(0, 8_000, 1, "read"), *READS[80:]]
+    assert check(rows, p50="1us") == "invalid"
+    assert check(rows, max_outage="8s") == "valid"
+    assert check(rows, max_outage="7999ms") == "unknown"

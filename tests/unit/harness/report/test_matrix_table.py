@@ -8,13 +8,20 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.performance import OperationFigures, PhaseFigures, RunPerformance
+from weaklink.harness.analysis.operation_counts import OperationCounts
+from weaklink.harness.analysis.performance import (
+    NodeUtilization,
+    OperationFigures,
+    PhaseFigures,
+    RunPerformance,
+)
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.plan.matrix_options import MatrixDisplay, MatrixFigure
 from weaklink.harness.report.matrix_report import format_matrix_csv
 from weaklink.harness.report.matrix_table import MatrixTable
+from weaklink.harness.report.performance_text import summarize_performance
 from weaklink.harness.report.plots.matrix import draw_matrix
 from weaklink.harness.store.matrix_record import MatrixRecord, MatrixRun, PlannedCell
 
@@ -118,9 +125,26 @@ def test_plot_has_lines_only_for_a_numeric_dimension() -> None:
     assert [text.get_text().strip() for text in panel.texts] == ["2", "unserved"]
 
 
-@pytest.mark.parametrize(("latency_ms", "warns"), [(100, False), (101, True)])
-def test_throughput_of_a_short_measurement_is_called_imprecise(
-    latency_ms: int, warns: bool
-) -> None:
-    table = MatrixTable(make_record(make_run("x", served(latency_ms), rate=None)))
-    assert any("imprecise" in note for note in table.list_notes()) == warns
+def tabulate_phase(phase: PhaseFigures) -> MatrixTable:
+    performance = RunPerformance({RunPhase.BEFORE: phase, RunPhase.ALL: phase})
+    return MatrixTable(make_record(replace(make_run("x", None), performance=performance)))
+
+
+@pytest.mark.parametrize(("is_precise", "text"), [(True, "50"), (False, "~50")])
+def test_imprecise_throughput_is_marked(is_precise: bool, text: str) -> None:
+    table = tabulate_phase(PhaseFigures(SECOND, served(1), {}, has_precise_throughput=is_precise))
+    assert table.format_figures()["ops/s"] == [text]
+    assert any("imprecise" in note for note in table.list_notes()) != is_precise
+
+
+@pytest.mark.parametrize("fast_operations", ["a", "abcdef"])
+def test_tables_show_the_slow_operation_and_the_busiest_node(fast_operations: str) -> None:
+    operations = dict.fromkeys(fast_operations, served(1)) | {"write": served(90)}
+    phase = PhaseFigures(SECOND, served(1), operations, utilization=NodeUtilization("n2", 0.98))
+    table = tabulate_phase(phase)
+    assert table.format_figures()["write p50"] == ["90 ms"]
+    assert table.format_figures()["busiest node"] == ["n2, 98% busy"]
+
+    counts = dict.fromkeys(operations, OperationCounts(50, 0, 0, 0, 0))
+    lines = summarize_performance(table.record.runs[0].performance, counts)
+    assert any(line.startswith("write") and line.endswith("90 ms, 50/s") for line in lines)
