@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Any
 
@@ -24,6 +24,7 @@ from weaklink.checker.linearizability.encode.operations import (
 )
 from weaklink.checker.linearizability.explain import verify
 from weaklink.checker.linearizability.explain.counterexample import (
+    MAX_LISTED_OPS,
     SHORT_HISTORY_OPS,
     Counterexample,
     ViolationExplanation,
@@ -49,8 +50,13 @@ from weaklink.checker.linearizability.explain.required_responses import (
     add_required_responses,
     describe_hidden_results,
 )
-from weaklink.checker.linearizability.explain.start_states import HistoryCuts
-from weaklink.checker.linearizability.explain.story import RegisterStory, StoryFinder
+from weaklink.checker.linearizability.explain.start_states import HistoryCuts, is_plain_register
+from weaklink.checker.linearizability.explain.story import (
+    StoryFinder,
+    add_unique_writes,
+    is_valid_without,
+    select_by_id,
+)
 from weaklink.checker.linearizability.monitors import counter_bounds, registry
 from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
 from weaklink.checker.linearizability.monitors.sets import explain_element_violation
@@ -124,69 +130,84 @@ def explain_key(
         end_rank = _find_detection_rank(model, ops, end_rank, budget)
     last_op = ops.op_returning_at(end_rank)
     responses = ResponseMinimizer(history, original_model, ops, last_op, budget)
-    story = None
+    cuts = None
     if explanation is None:
         cuts = HistoryCuts(model, take_prefix(ops, end_rank))
         explanation, counterexample = explain_search_violation(
             history, cuts, last_op, responses, budget
         )
-        if cuts.is_register and explanation.code != FindingCode.SELF_CONTRADICTION:
-            story = StoryFinder(cuts, ops, last_op, budget).find(explanation.core_ops)
-    find_linearizations = partial(
-        find_partial_linearizations, history, model, ops, end_rank, counterexample, budget
-    )
 
-    explanation = registers.blame_older_read(
-        HeadlineContext(history, model, ops, explanation, last_op), last_op
-    )
-    context = HeadlineContext(
-        history, model, ops, explanation, explanation.culprit or last_op, stale_suffix
-    )
-    anomaly = _build_anomaly(context, key, last_op)
-    shown_ids = {op.op_id for op in explanation.ops} - explanation.optional_ids
+    required_ids = explanation.required_ids or responses.find_required(_list_cited_ids(explanation))
+    explanation = replace(explanation, required_ids=frozenset(required_ids or ()))
+    context = HeadlineContext(history, model, ops, explanation, last_op, stale_suffix)
+    build_proof = partial(_build_proof, key, original_model, last_op, required_ids)
+    proof = build_proof(context)
+    shown = _list_shown_ops(context, proof)
+    find_orders = partial(find_partial_linearizations, history, model, ops, end_rank)
+    find_proof_orders = partial(find_orders, counterexample, budget)
+
+    # A register's proof is extended to a story, or else replaced by one.
+    if is_plain_register(model, cuts.ops if cuts else ops):
+        if cuts is None or explanation.code == FindingCode.SELF_CONTRADICTION:
+            extended = add_unique_writes(model, ops, explanation, shown, last_op)
+            if extended is explanation:
+                return proof, find_proof_orders
+            if extended:
+                anomaly = build_proof(replace(context, explanation=extended))
+                return replace(anomaly, minimal_proof=proof), find_proof_orders
+        cuts = cuts or HistoryCuts(model, take_prefix(ops, end_rank))
+        core_ops = explanation.core_ops or take_prefix(shown, end_rank)
+        if story := StoryFinder(cuts, ops, last_op, budget).find(core_ops):
+            context, note = stories.explain_story(context, story, last_op)
+            anomaly = _build_anomaly(context, key, last_op)
+            example = Counterexample(list(take_prefix(story.ops, end_rank)), [model.initial()])
+            find_story_orders = partial(find_orders, example, budget, is_story=True)
+            return replace(anomaly, notes=(note,), minimal_proof=proof), find_story_orders
+
+    marked = explanation.culprit or last_op
+    if len(shown) > MAX_LISTED_OPS or not is_valid_without(model, shown, marked):
+        proof = replace(proof, notes=(stories.PROOF_ONLY_NOTE, *proof.notes))
+    if verdict.algorithm == COUNTER_BOUNDS_ALGORITHM:
+        return proof, lambda: ()  # Finding them would repeat the search that was too slow.
+    return proof, find_proof_orders
+
+
+def _list_cited_ids(explanation: ViolationExplanation) -> set[int]:
+    """Return the IDs of the operations whose responses an explanation relies on."""
+    op_ids = {op.op_id for op in explanation.ops} - explanation.optional_ids
     if explanation.failed_op_id is not None:
-        shown_ids.add(explanation.failed_op_id)
-    required_ids = explanation.required_ids or responses.find_required(shown_ids)
+        op_ids.add(explanation.failed_op_id)
+    return op_ids
+
+
+def _list_shown_ops(context: HeadlineContext, proof: Anomaly) -> list[Operation]:
+    """Return the operations that a proof lists or folds, with their recorded outcomes."""
+    op_ids = _list_cited_ids(context.explanation).union(op.op_id for op in context.explanation.ops)
+    listed = set(proof.counterexample)
+    for op_id in context.explanation.required_ids:
+        if context.history.op_index(op_id) in listed:
+            op_ids.add(op_id)
+    return select_by_id(context.ops, op_ids)
+
+
+def _build_proof(
+    key: Any,
+    original_model: Model,
+    last_op: Operation,
+    required_ids: Collection[int] | None,
+    context: HeadlineContext,
+) -> Anomaly:
+    """Build an anomaly that also lists the operations whose responses the violation needs."""
+    history = context.history
+    explanation = registers.blame_older_read(context, last_op)
+    context = replace(context, explanation=explanation, culprit=explanation.culprit or last_op)
+    anomaly = _build_anomaly(context, key, last_op)
     anomaly = add_required_responses(history, anomaly, required_ids, original_model)
     cited = set(anomaly.counterexample) - set(anomaly.optional_ops)
-    candidate_ids = shown_ids.union(required_ids or ())
+    candidate_ids = _list_cited_ids(explanation).union(required_ids or ())
     cited_ids = {op_id for op_id in candidate_ids if history.op_index(op_id) in cited}
-    notes = (*describe_hidden_results(history, model, ops, cited_ids), *anomaly.notes)
-    headline = generic.format_headline(context)
-    finding = make_op_finding(explanation.code, headline, get_call(history, context.culprit.op_id))
-    anomaly = replace(anomaly, notes=notes, headline=headline, finding=finding)
-    if verdict.algorithm == COUNTER_BOUNDS_ALGORITHM:
-        return anomaly, lambda: ()  # Finding them would repeat the search that was too slow.
-    if story is not None:
-        anomaly = _build_story_anomaly(context, anomaly, story, last_op)
-        example = Counterexample(list(take_prefix(story.ops, end_rank)), [model.initial()])
-        find_linearizations = partial(
-            find_partial_linearizations,
-            history,
-            model,
-            ops,
-            end_rank,
-            example,
-            budget,
-            is_story=True,
-        )
-    return anomaly, find_linearizations
-
-
-def _build_story_anomaly(
-    proof_context: HeadlineContext, proof: Anomaly, story: RegisterStory, last_op: Operation
-) -> Anomaly:
-    """Build the anomaly that shows `story`. It keeps the `proof`, and the code of its finding."""
-    context, note = stories.explain_story(proof_context, story, last_op)
-    headline = generic.format_headline(context)
-    call = get_call(context.history, context.culprit.op_id)
-    return replace(
-        _build_anomaly(context, proof.key, last_op),
-        notes=(note,),
-        headline=headline,
-        finding=make_op_finding(proof_context.explanation.code, headline, call),
-        minimal_proof=proof,
-    )
+    hidden_results = describe_hidden_results(history, context.model, context.ops, cited_ids)
+    return replace(anomaly, notes=(*hidden_results, *anomaly.notes))
 
 
 def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:
@@ -310,7 +331,7 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     index = history.op_index
     end_time = events[partner[last_op.op_id]].time
     shown_ids = [op.op_id for op in explanation.ops]
-    if explanation.failed_op_id is not None:
+    if explanation.failed_op_id is not None and explanation.failed_op_id not in shown_ids:
         shown_ids.insert(0, explanation.failed_op_id)
     start_time = min(events[op_id].time for op_id in (*shown_ids, last_op.op_id))
     times = history.times  # Unlike `events`, this decodes no lines of a long history.
@@ -338,7 +359,10 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         invocation.node,
         timed=history.is_timed,
     )
+    headline = generic.format_headline(context)
     return Anomaly(
+        headline=headline,
+        finding=make_op_finding(explanation.code, headline, get_call(history, culprit.op_id)),
         description=explanation.sentence
         + counters_and_lists.counter_bounds_suffix(context)
         + fault_suffix,

@@ -42,6 +42,13 @@ MAX_ENUMERATED_STATES = 12  # With at most this many states, a cut allows all of
 MAX_ANCHORS = 100
 
 
+def is_plain_register(model: Model, ops: Sequence[Operation]) -> bool:
+    """Return whether `ops` only read, replace and compare a single value."""
+    if type(model) is KvModel:
+        return not select_ops(ops, lambda f, _: f in ("append", "increment"))
+    return type(model) in (RegisterModel, CasRegisterModel)
+
+
 class HistoryCuts:
     """Creates cuts of one key's history.
 
@@ -51,10 +58,7 @@ class HistoryCuts:
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
         self.model = model
         self.ops = ops
-        self.is_register = type(model) in (RegisterModel, CasRegisterModel) or (
-            type(model) is KvModel
-            and not select_ops(ops, lambda f, _: f in ("append", "increment"))
-        )
+        self.is_register = is_plain_register(model, ops)
         self.by_return = sorted(ops, key=attrgetter("ret"), reverse=True)
 
     def cut_at(self, rank: int) -> Counterexample:

@@ -24,6 +24,7 @@ from weaklink.checker.linearizability.explain.counterexample import (
 )
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
+from weaklink.checker.linearizability.explain.story import is_story, select_by_id
 from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.monitors.register import RegisterConflict
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
@@ -129,7 +130,8 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
     is legal alone, so the checker notices the violation only at the second read, `last_op`. But if
     `last_op` saw the newer write, the first read is the stale one.
 
-    In any other case, `context.explanation` is returned unchanged.
+    A read is blamed only if the other operations that are shown are linearizable without it. In any
+    other case, `context.explanation` is returned unchanged.
     """
     model = context.model
     ops = context.ops
@@ -152,7 +154,10 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
             if op.ret < read.call and values_equal(_value_after(op), new_value)
         ]
         if evidence and older_writes and max(map(_write_rank, older_writes)) < _write_rank(newest):
-            return _explain_stale_read(context.history, explanation, read, evidence[0], last_op)
+            blamed = _explain_stale_read(context.history, explanation, read, evidence[0], last_op)
+            shown_ids = blamed.required_ids.union(op.op_id for op in blamed.ops)
+            if is_story(model, select_by_id(ops, shown_ids), read):
+                return blamed
     return explanation
 
 
@@ -173,9 +178,11 @@ def _explain_stale_read(
         f"when {describe_op(history, last_op).full_text}"
     )
     sentence = f"{phrases.format_after(history, read, newer_op)}, and {still_text}"
-    wr_edges = (edge for edge in explanation.edges if edge.kind == "wr")
+    source_edges = (
+        edge for edge in explanation.edges if edge.kind == "wr" or edge.label == CAS_CHAIN_LABEL
+    )
     edges = (
-        *wr_edges,
+        *source_edges,
         real_time_edge(newer_op.op_id, read.op_id),
         _anti_dependency_edge(read.op_id, newer_op.op_id),
     )

@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
-from weaklink.checker.linearizability.explain import verify
 from weaklink.checker.linearizability.explain.counterexample import (
     Counterexample,
     ViolationExplanation,
@@ -14,7 +13,7 @@ from weaklink.checker.linearizability.explain.counterexample import (
 )
 from weaklink.checker.linearizability.explain.messages import generic, phrases, registers
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
-from weaklink.checker.linearizability.explain.story import RegisterStory
+from weaklink.checker.linearizability.explain.story import RegisterStory, select_by_id
 from weaklink.checker.models.base import UNKNOWN
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.history.formatting import format_value
@@ -22,6 +21,10 @@ from weaklink.harness.history.formatting import format_value
 SEARCHED_NOTE = (
     "No omitted operation could help: a search that could add any of them, each within its own "
     "interval, found no valid order either."
+)
+PROOF_ONLY_NOTE = (
+    "Only the proof is shown. It may omit the updates behind some results, so an unmarked "
+    "operation can look wrong too."
 )
 
 
@@ -43,21 +46,41 @@ def explain_story(
         None,
         proof.explanation.possible_states,
     )
-    explanation = replace(explanation, edges=_build_edges(explanation, story), verified=True)
-    if len(story.ops) == 1 and not story.candidates:
-        failed_id, _ = phrases.find_failed_write(
-            proof.history, last_op.op_id, observed_values(last_op)[-1]
+    explanation = replace(
+        explanation,
+        code=proof.explanation.code,
+        edges=_build_edges(explanation, story),
+        verified=True,
+    )
+    if len(story.ops) == 1 and proof.explanation.kind != generic.SEARCH_VIOLATION_KIND:
+        # The monitor's sentence says why no write can have supplied the value.
+        explanation = replace(
+            explanation, sentence=proof.explanation.sentence, kind=proof.explanation.kind
         )
-        explanation = replace(explanation, failed_op_id=failed_id)
+    explanation = replace(explanation, failed_op_id=_find_failed_write(proof, story, last_op))
     context = replace(proof, explanation=explanation, culprit=last_op)
 
-    if proof.culprit.op_id != last_op.op_id:
-        blamed = registers.blame_older_read(context, last_op)
-        others = [op for op in blamed.ops if op != blamed.culprit]
-        if blamed.culprit and verify.is_nonlinearizable(model, others) is False:
-            blamed = replace(blamed, edges=_keep_one_per_pair([*explanation.edges, *blamed.edges]))
-            return replace(proof, explanation=blamed, culprit=blamed.culprit), SEARCHED_NOTE
+    blamed = registers.blame_older_read(context, last_op)
+    if blamed.culprit:
+        blamed = replace(blamed, edges=_keep_one_per_pair([*explanation.edges, *blamed.edges]))
+        return replace(proof, explanation=blamed, culprit=blamed.culprit), SEARCHED_NOTE
     return context, _describe_omitted_ops(context, story)
+
+
+def _find_failed_write(
+    proof: HeadlineContext, story: RegisterStory, last_op: Operation
+) -> int | None:
+    """Return the ID of a failed write of the value that `last_op` saw, if it should be shown."""
+    if story.candidates:
+        return None
+    seen = observed_values(last_op)[-1]
+    failed_id, _ = phrases.find_failed_write(proof.history, last_op.op_id, seen)
+    if failed_id is None or any(op.op_id == failed_id for op in story.ops):
+        return failed_id
+    # A refused compare-and-set also saw a value, so it cannot be added without that value's write.
+    if len(story.ops) == 1 and not select_by_id(proof.ops, {failed_id}):
+        return failed_id
+    return None
 
 
 def _build_edges(

@@ -19,7 +19,7 @@ from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.explain import story
-from weaklink.checker.linearizability.explain.messages.generic import SEARCH_VIOLATION_KIND
+from weaklink.checker.linearizability.explain.messages.stories import PROOF_ONLY_NOTE
 from weaklink.harness.contracts.checker import Anomaly
 
 
@@ -67,17 +67,21 @@ def has_valid_order(
     return search(initial, frozenset(required | {op for op in (*shown, *optional) if op.written}))
 
 
-def generate_attempts(rng: Random, names: list[str]) -> list[Attempt]:
-    """Run a register with three values, which now and then jumps to another value."""
+def generate_attempts(rng: Random, names: list[str], *, is_unique: bool) -> list[Attempt]:
+    """Run a register with three values or unique ones, which now and then jumps to another."""
     attempts = []
     state = None
     width = rng.choice([0.4, 1.5, 3])
     for time in range(5, rng.randint(13, 22)):
+        values = [0, 1, 2]
+        if is_unique:  # Mostly recent values, and rarely one that is not written yet.
+            recent = [value for op in attempts for value in op.written][-4:]
+            values = [*recent * 5, time + 1]
         if time > 9 and rng.random() < 0.3:
-            state = rng.randrange(3)
+            state = rng.choice(values)
         f = rng.choice(names)
-        new = rng.randrange(3)
-        old = rng.choice([state or 0, rng.randrange(3)])
+        new = time if is_unique else rng.choice(values)
+        old = rng.choice([state or 0, rng.choice(values)])
         value = {"read": state, "write": new, "cas": (old, new), "delete": None}[f]
         outcome = rng.choice(["ok"] * 6 + ["info", "fail"])
         op = Attempt(time - width * rng.random(), time + width * rng.random(), f, value, outcome)
@@ -112,19 +116,18 @@ def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     shown.update(by_index[index] for chain in anomaly.folded_chains for index in chain.ops)
     omitted = set(attempts) - shown
     assert not has_valid_order(shown, omitted)
-    if anomaly.kind != SEARCH_VIOLATION_KIND:
-        return anomaly  # No value repeats, so a cycle of dependencies explains the violation.
     # From the initial state, this needs the write behind each value that is read.
     assert has_valid_order(shown - {marked})
 
-    proof = anomaly.minimal_proof
-    assert proof
+    proof = anomaly.minimal_proof or anomaly
     optional = {by_index[index] for index in proof.optional_ops}
     required = {by_index[index] for index in proof.counterexample} - optional
+    required.update(by_index[index] for chain in proof.folded_chains for index in chain.ops)
     assert proof.verified
     assert not has_valid_order(required, attempts)
 
-    (note,) = anomaly.notes
+    assert PROOF_ONLY_NOTE not in anomaly.notes
+    note = " ".join(anomaly.notes)
     if "omitted write" in note:
         named = re.search(r"by process (\d+)", note)
         assert not named or attempts[int(named[1])] in shown
@@ -135,18 +138,19 @@ def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     return anomaly
 
 
+@pytest.mark.parametrize("is_unique", [False, True], ids=["repeated", "unique"])
 @pytest.mark.parametrize(
     ("model", "updates"),
     [("register", []), ("cas-register", ["cas", "cas"]), ("kv", ["cas", "delete"])],
 )
 def test_generated_counterexamples_are_stories(
-    model: str, updates: list[str], seeds: Seeds, request: pytest.FixtureRequest
+    model: str, updates: list[str], is_unique: bool, seeds: Seeds, request: pytest.FixtureRequest
 ) -> None:
-    for seed in seeds(700 if request.config.getoption("--real") else 25):
+    for seed in seeds(350 if request.config.getoption("--real") else 25):
         rng = Random(seed)
         attempts: list[Attempt] = []
         while has_valid_order(attempts):
-            attempts = generate_attempts(rng, ["read", "write", *updates])
+            attempts = generate_attempts(rng, ["read", "write", *updates], is_unique=is_unique)
         verify_story(attempts, model)
 
 
@@ -181,3 +185,21 @@ def test_proof_is_shown_if_the_story_is_too_long() -> None:
     anomaly, _ = explain(in_sequence(("write", 0), *chain, ("read", 1)), "cas-register")
     assert anomaly.verified
     assert anomaly.minimal_proof is None
+    assert PROOF_ONLY_NOTE in anomaly.notes
+
+
+def test_lost_update_is_shown_with_the_folded_chain_behind_it() -> None:
+    chain = [("cas", (value, value + 1)) for value in range(30)]
+    anomaly = verify_story(in_sequence(("write", 0), *chain, ("cas", (29, 99))), "cas-register")
+    assert anomaly.headline.startswith("lost update")
+    assert anomaly.counterexample == (0, 58, 60, 62)
+
+
+@pytest.mark.parametrize("first_value", [0, 1], ids=["unique", "repeated"])
+def test_refused_write_of_the_value_is_shown_with_its_reason(first_value: int) -> None:
+    attempts = in_sequence(
+        ("write", first_value), ("write", 1), ("cas", (None, 2), "refused"), ("read", 2)
+    )
+    anomaly = verify_story(attempts, "cas-register")
+    assert anomaly.counterexample == (2, 4, 6)
+    assert anomaly.headline.endswith("had failed")
