@@ -108,13 +108,14 @@ def load_built_plan(
     return built
 
 
-def build_plan(plan: Plan) -> BuiltPlan:
+def build_plan(plan: Plan, *, imports_plugins: bool = True) -> BuiltPlan:
     """Construct the system, the workload and the faults of a plan for one run.
 
     Raises:
         PlanError: If the plan is invalid.
+        UserError: If the plan names the user's code, but `imports_plugins` is off.
     """
-    return PlanBuilder(ResolvedPlan(plan)).to_built_plan()
+    return PlanBuilder(ResolvedPlan(plan, imports_plugins=imports_plugins)).to_built_plan()
 
 
 def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:

@@ -11,7 +11,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
@@ -124,13 +124,17 @@ class PlanBuilder:
     def to_built_plan(self) -> BuiltPlan:
         """Return the plan with its constructed system, workload and faults, ready to run.
 
-        The plan must have been resolved with `imports_plugins`.
-
         Raises:
             PlanError: If the plan is invalid.
+            UserError: If a component was skipped, because `imports_plugins` is off.
         """
+        plan = self.plan
+        specs = (plan.system, plan.workload, *plan.nemesis)
+        for name in (*(spec.name for spec in specs), *plan.checkers):
+            if not self._resolved.may_build(name):
+                raise UserError(f"the plan is not trusted, so {name!r} was not imported")
         checkable = self.to_checkable_plan()
-        assert self._resolved.imports_plugins and self.system is not None
+        assert self.system is not None
         return BuiltPlan(
             **asdict(checkable),
             spec=self._resolved.spec,

@@ -19,6 +19,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.replay_comparison import normalize_events
+from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, run_and_record
 from weaklink.harness.runner.reproduction.recording_hint import is_safe_to_simulate
 from weaklink.harness.store.recorded_steps import ValueFormatter
@@ -61,12 +62,15 @@ def record_saved_run(
     def record() -> list[RunNote]:
         if not saved.results:
             raise UserError("the run did not finish")
-        run = run_and_record(saved.plan, build_test(saved.plan, None), None, stop_if_longer)
+        test = build_test(build_plan(saved.plan, imports_plugins=False), None)
+        run = run_and_record(saved.plan, test, None, stop_if_longer)
         replayed = b"".join(map(encode_jsonl_line, run.history.ops))
         if normalize_events(replayed) != normalize_events(safe_read_bytes(run_dir / HISTORY_FILE)):
             raise UserError(mismatch)
         requested = choose_watched_focus(run.history, at)
-        return record_simulated_run(run_dir, run, results, outcomes, requested)
+        return record_simulated_run(
+            run_dir, run, results, outcomes, requested, imports_plugins=False
+        )
 
     try:
         return run_within_limits(default_budget(), record)
@@ -80,6 +84,8 @@ def record_simulated_run(
     results: Mapping[str, CheckResult],
     outcomes: Mapping[str, CheckOutcome],
     requested: RecordingFocus | None,
+    *,
+    imports_plugins: bool = True,
 ) -> list[RunNote]:
     """Save recording.json if a check found a violation, or a recording is `requested`.
 
@@ -89,6 +95,7 @@ def record_simulated_run(
         results: Each checker's result, by name.
         outcomes: Each verdict, compared with the plan's expectation.
         requested: What to record if there is no violation.
+        imports_plugins: Whether the code that the plan names may be imported.
 
     Returns:
         Notes about any problem with the replay. Such a problem never affects the verdict.
@@ -117,11 +124,11 @@ def record_simulated_run(
                 (call.last_op.time for call in focus.calls),
                 default=first_run.metrics["simulated_end"],
             )
-            with _prepare_replay(run) as (config, interpreter, _):
+            with _prepare_replay(run, imports_plugins) as (config, interpreter, _):
                 samples = sample_until_divergence(config, interpreter, end)
 
         formatter = ValueFormatter(run.secrets.redact)
-        with _prepare_replay(run) as (config, interpreter, ops):
+        with _prepare_replay(run, imports_plugins) as (config, interpreter, ops):
             recording = replay_with_trace(config, interpreter, first_run, focus, samples, formatter)
         if recording is None or ops != history.ops[: len(ops)]:
             message = (
@@ -138,9 +145,12 @@ def record_simulated_run(
 
 
 @contextmanager
-def _prepare_replay(run: FinishedRun) -> Iterator[tuple[DriverConfig, Interpreter, list[Op]]]:
+def _prepare_replay(
+    run: FinishedRun, imports_plugins: bool
+) -> Iterator[tuple[DriverConfig, Interpreter, list[Op]]]:
     """Build a test again. Yield its configuration, its interpreter and its growing history."""
-    test = build_test(run.plan, run.test.driver_config.hook)
+    built = build_plan(run.plan, imports_plugins=imports_plugins)
+    test = build_test(built, run.test.driver_config.hook)
     recorder = OpRecorder(None, test.online_checker, run.secrets or None)
     try:
         interpreter = test.build_interpreter(recorder, None)

@@ -16,7 +16,7 @@ from weaklink.harness.cli.commands import report
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.report.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
-from weaklink.harness.runner.reproduction import sim_recording
+from weaklink.harness.runner.reproduction import recording_hint, sim_recording
 from weaklink.harness.store.recording import load_recording
 from weaklink.harness.store.run_directory import write_json
 
@@ -29,6 +29,12 @@ PLAN = {
     "recovery_time": "0s",
     "rate": 30,
 }
+PLUGIN_CHANGES: list[dict[str, Any]] = [
+    {"system": "evil:make"},
+    {"workload": "evil:make"},
+    {"nemesis": [{"fault": "evil:make"}]},
+    {"checkers": ["evil:make"]},
+]
 
 
 @pytest.fixture
@@ -77,10 +83,7 @@ def test_messages_of_another_history_are_not_shown(run_dir: Path) -> None:
 @pytest.mark.parametrize(
     "changes",
     [
-        {"system": "evil:make"},
-        {"workload": "evil:make"},
-        {"nemesis": [{"fault": "evil:make"}]},
-        {"checkers": ["evil:make"]},
+        *PLUGIN_CHANGES,
         {"system": {"name": "maelstrom", "command": ["evil"]}},
         {"driver": "live"},
     ],
@@ -88,11 +91,30 @@ def test_messages_of_another_history_are_not_shown(run_dir: Path) -> None:
 def test_plan_with_code_or_processes_is_not_run(
     changes: dict[str, Any], run_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sim_recording, "build_test", lambda *_: pytest.fail("the plan was built"))
+    monkeypatch.setattr(
+        sim_recording, "build_plan", lambda *_, **__: pytest.fail("the plan was built")
+    )
     edit_saved_plan(run_dir, changes)
     assert main(["report"]) == 0
     assert "--record" in read_hint(run_dir)
     assert main(["report", "--at=1s"]) == EXIT_USAGE
+
+
+@pytest.mark.parametrize("changes", PLUGIN_CHANGES)
+def test_plugin_is_not_imported_even_if_the_plan_seems_safe(
+    changes: dict[str, Any],
+    run_dir: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    Path("evil.py").write_text("open('imported', 'w').close()")
+    monkeypatch.syspath_prepend(Path.cwd())
+    monkeypatch.setattr(recording_hint, "is_import_path", lambda name: False)
+    monkeypatch.setattr(recording_hint, "STATE_MACHINE_SYSTEMS", {"raft", "evil:make"})
+    edit_saved_plan(run_dir, changes)
+    assert main(["report"]) == 0
+    assert not Path("imported").exists()
+    assert "the plan is not trusted" in capsys.readouterr().out
 
 
 def test_shrunk_run_is_opened_if_it_exists(run_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
