@@ -148,7 +148,7 @@ class ChainManager:
         fields: dict[str, object] = {
             "chain": " | ".join(chain.describe_nodes() for chain in layout.chains) or "none",
             "chain epoch": " | ".join(str(chain.epoch) for chain in layout.chains) or 0,
-            "layout": layout.version,
+            "layout epoch": layout.version,
             "evicting": " ".join(sorted(self.evicting)) or "none",
         }
         if migration := layout.migration:

@@ -240,14 +240,14 @@ class CraqNode(ChainReplica):
         """Summarize the replica's chain and log, and its clean and dirty versions of `keys`."""
         fields: dict[str, object] = {
             "chain": self.position.config.describe_nodes(),
-            "chain epoch": self.epoch,
+            "chain epoch (messages)": self.epoch,
+            "layout epoch (roles)": self.layout.version,
             "last entry": self.store.last_seq,
             "commit": self.store.committed_seq,
             "caught up": "yes" if self.is_synced else "no",
             "lease until": f"{self.lease_expiry / SECOND:.3f} s",  # On the node's own clock.
         }
         if self.is_sharded:
-            fields["layout"] = self.layout.version
             fields["locked keys"] = len(self.store.locks)
         for key in keys:
             versions = self.store.versions_by_key.get(key)

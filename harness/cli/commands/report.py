@@ -61,19 +61,28 @@ def regenerate_report(
 def open_report(name: str, results_dir: Path, at: Nanos | None = None) -> int:
     """Open the report of a saved run in a browser, after rendering it if it is incomplete.
 
-    If the run was shrunk, open the shrunk run instead. The arguments, the result and the errors
-    are those of `regenerate_report`.
+    If the run was shrunk, open the shrunk run instead. If `name` is a plan or "latest", and that
+    run is a cell of a matrix, open the matrix. The arguments, the result and the errors are those
+    of `regenerate_report`.
     """
     from weaklink.harness.report.failure_report import find_shrunk_run
+    from weaklink.harness.runner.publishing.matrices import find_matrix_page
 
     run_dir = plan_loader.find_run_directory(name, results_dir)
+    if at is None and name in ("latest", run_dir.resolve().parent.name):
+        if page := find_matrix_page(plan_loader.find_results_directory(run_dir), run_dir):
+            return _open_page(page)
     if shrunk_dir := find_shrunk_run(run_dir):
         echo("Opening the shrunk run. Its page links to the original.", err=True)
         run_dir = shrunk_dir
     if at is not None or not _has_complete_report(run_dir) or can_add_recording(run_dir):
         _render_run(run_dir, at)
     _update_index(run_dir)
-    address = (run_dir.resolve() / "report.html").as_uri()
+    return _open_page(run_dir / "report.html")
+
+
+def _open_page(page: Path) -> int:
+    address = (page.parent.resolve() / page.name).as_uri()
     echo(address)
     start_browser(address)
     return EXIT_OK

@@ -182,7 +182,7 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
 
 
 def format_triage_title(triage: TriageReport, job: JobStatus | None = None) -> str:
-    """Summarize the triage results in one line, such as "1 new, 3 ongoing, 1 resolved"."""
+    """Summarize the triage results in one line, such as "Failures: 1 new, 3 ongoing"."""
     if job and not job.has_results:
         return "The search did not run"
     if job and job.unfinished:
@@ -196,7 +196,7 @@ def format_triage_title(triage: TriageReport, job: JobStatus | None = None) -> s
     if job and not job.is_complete:
         title = "Some results are missing"
     elif counts[NEW] or counts[REGRESSED]:
-        return ", ".join(parts)
+        return "Failures: " + ", ".join(parts)
     elif job and job.failed_jobs:
         title = f"{pluralize(len(job.failed_jobs), 'job')} failed"
     else:

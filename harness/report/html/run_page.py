@@ -103,8 +103,9 @@ def write_run_page(
     fault_events = list_display_events(history)
     outages = describe_outages(history)
 
+    cell_suffix = f" ({sanitize_line(format_cell(run.cell))})" if run.cell else ""
     details = {
-        "name": plan.name,
+        "name": plan.name + cell_suffix,
         "title": sanitize_line(plan.title),
         "description": plan.description.strip(),
         "seed": plan.seed,
@@ -136,9 +137,7 @@ def write_run_page(
     }
 
     records = load_node_records(run.directory, calls, next(iter(run.anomalies), None))
-    name = plan.title or plan.name
-    if run.cell:
-        name += f" ({sanitize_line(format_cell(run.cell))})"
+    name = (plan.title or plan.name) + cell_suffix
     heading = _Heading(name, sanitize_line(headline), tone)
     _write_page(run.directory, heading, history, calls, results, views, records, plots, details)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.durations import parse_duration
-from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix_figures import PERCENTILES, FigureColumn, format_number
@@ -22,6 +22,7 @@ from weaklink.harness.report.plots.canvas import (
     wrap_to_width,
 )
 from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED
+from weaklink.harness.store.matrix_record import MatrixRun
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -47,10 +48,11 @@ _AXIS_LABELS = {
     MatrixFigure.ROLE_CHANGES: "changes per run",
 }
 _NOT_PASSED = "did not pass"
+_NO_ANOMALY = "expected anomaly not found"
 _ANOMALY = "expected anomaly"
 _UNSERVED = "unserved requests"
 _STARTUP = "mostly start-up"
-_CAVEAT_MARKERS = {_NOT_PASSED: "x", _ANOMALY: "s", _UNSERVED: "o", _STARTUP: "*"}
+_CAVEAT_MARKERS = {_NOT_PASSED: "x", _NO_ANOMALY: "X", _ANOMALY: "s", _UNSERVED: "o", _STARTUP: "*"}
 
 
 def plot_matrix(table: MatrixTable, path: Path) -> None:
@@ -271,14 +273,18 @@ def _set_numeric_ticks(axes: Axes, positions: dict[str, float]) -> None:
 
 def _find_caveat(row: MatrixRow, column: FigureColumn) -> str:
     """Return why a cell's figure must not be taken at face value, or ""."""
-    if any(run.exit_code != EXIT_OK for run in row.runs):
-        return _NOT_PASSED
+    if not_passed := [run for run in row.runs if run.exit_code != EXIT_OK]:
+        return _NO_ANOMALY if all(map(_only_lacks_anomaly, not_passed)) else _NOT_PASSED
     if any(run.performance.is_mostly_startup for run in row.runs):
         return _STARTUP
     unserved = column._replace(figure=MatrixFigure.UNSERVED).summarize(row.runs)
     if unserved and unserved.high:
         return _UNSERVED
     return _ANOMALY if any(run.invalid_checks for run in row.runs) else ""
+
+
+def _only_lacks_anomaly(run: MatrixRun) -> bool:
+    return run.exit_code == EXIT_FAILED and bool(run.missing_anomalies) and not run.invalid_checks
 
 
 def _mark_caveat(axes: Axes, x: float, y: float, caveat: str, color: str) -> None:

@@ -142,6 +142,16 @@ class MatrixCollector:
         return f"{record.plan}-{format_directory_name(self._started)}-{digest[:4]}"
 
 
+def find_matrix_page(results_dir: Path, run_dir: Path) -> Path | None:
+    """Return the page of the matrix that a run belongs to, or None if there is no such page."""
+    name = "/".join(run_dir.resolve().parts[-2:])
+    for directory, record in load_matrices(results_dir).items():
+        page = directory / PAGE_FILE
+        if any(run.directory == name for run in record.runs) and page.is_file():
+            return page
+    return None
+
+
 def render_merged_matrices(results_dir: Path) -> list[MatrixResult]:
     """Write the report of each saved matrix that has none, and return these matrices."""
     return [

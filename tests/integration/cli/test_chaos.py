@@ -136,7 +136,7 @@ def test_passing_campaign_writes_index_page() -> None:
 def test_reproducing_a_single_run_does_not_start_a_new_session() -> None:
     for budget in ("1ms", "0s"):
         assert main(["chaos", "split.yaml", "--seed", "0", "--max-time", budget]) == 1
-        assert "<h1>1 new</h1>" in Path("results/index.html").read_text()
+        assert "<h1>Failures: 1 new</h1>" in Path("results/index.html").read_text()
 
 
 def test_failure_is_reported_when_results_cannot_be_saved(

@@ -156,7 +156,7 @@ def test_summary_lists_all_failures_but_annotates_only_new_ones(
     record_session(1, {LOST: 10, "kv: fixed": 50, PASS: 40})
     record_session(0, {LOST: 10, STALE: 1, PASS: 89})
     summary = run_github_command("--upload-images")
-    assert summary.startswith("## 1 new, 1 ongoing, 1 resolved\n")
+    assert summary.startswith("## Failures: 1 new, 1 ongoing, 1 resolved\n")
     assert re.findall("^### (New|Ongoing): (.*)", summary, re.MULTILINE) == [
         ("New", STALE),
         ("Ongoing", LOST),

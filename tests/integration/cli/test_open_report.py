@@ -91,6 +91,23 @@ def test_latest_or_named_run_is_rendered_and_opened(
     assert opened == []
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("skip_plots")
+def test_matrix_is_opened_unless_a_cell_is_named_or_a_run_is_newer(opened: list[str]) -> None:
+    Path("matrix.yaml").write_text(PLAN.format(name="a") + "matrix: {rate: [20, 30]}")
+    assert main(["run", "matrix.yaml", "--jobs=1"]) == 0
+    (page,) = Path.cwd().glob("results/matrices/*/report.html")
+    cell_page = Path("results/latest/report.html").resolve()
+    for name, expected in [("a", page), ("latest", page), (str(cell_page.parent), cell_page)]:
+        assert main(["report", "--open", name]) == 0
+        assert opened.pop() == expected.as_uri()
+    assert "30)" in cell_page.read_text().partition("<nav>")[2].partition("</nav>")[0]
+
+    assert main(["run", "a.yaml"]) == 0
+    assert main(["report", "--open", "a"]) == 0
+    assert opened.pop() == Path("results/latest/report.html").resolve().as_uri()
+
+
 def test_browser_gets_no_terminal_and_is_not_awaited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

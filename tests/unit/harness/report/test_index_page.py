@@ -211,7 +211,10 @@ def write_triage_page(root: Path) -> Path:
 
 def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path) -> None:
     page = write_triage_page(tmp_path).read_text()
-    assert "<h1>1 new, 1 regressed, 1 ongoing, 1 not seen, 1 not run, 1 resolved</h1>" in page
+    assert (
+        "<h1>Failures: 1 new, 1 regressed, 1 ongoing, 1 not seen, 1 not run, 1 resolved</h1>"
+        in page
+    )
     assert page.index("&lt;jobs&gt; lost") < page.index('id="latest-runs"') < page.index("<table")
     assert "<jobs>" not in page and "2 earlier sessions are omitted" in page
     for link in set(TableRowParser(page).links) - {"https://example.org/7"}:

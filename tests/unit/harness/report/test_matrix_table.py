@@ -103,6 +103,15 @@ def test_table_and_plot_mark_a_run_that_was_mostly_start_up() -> None:
     assert [text.get_text() for text in figure.axes[0].texts] == ["1 (mostly start-up)", "1"]
 
 
+@pytest.mark.slow
+def test_plot_tells_a_missing_anomaly_from_a_violation() -> None:
+    lacking = replace(make_run("1", None), exit_code=EXIT_FAILED, missing_anomalies=("a",))
+    violating = replace(lacking, cell=("2",), invalid_checks=("b",))
+    (legend,) = draw_matrix(MatrixTable(make_record(lacking, violating))).legends
+    labels = [text.get_text() for text in legend.texts]
+    assert labels[-2:] == ["expected anomaly not found", "did not pass"]
+
+
 def test_cell_passes_only_if_all_its_seeds_ran_and_passed() -> None:
     passed = make_run("x", None)
     failed = replace(passed, exit_code=EXIT_FAILED)

@@ -212,7 +212,7 @@ def test_runs_that_pass_or_are_not_kept_are_not_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        sim_recording, "_prepare_replay", lambda _: pytest.fail("the run was replayed")
+        sim_recording, "_prepare_replay", lambda *_: pytest.fail("the run was replayed")
     )
     run.run_plan(load_plan({**SHORT_PLAN, "system": "raft"}), RunOptions(results_dir=tmp_path))
     options = RunOptions(results_dir=tmp_path, retention=Retention.FAILURES_AND_UNKNOWNS)
