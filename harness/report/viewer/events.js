@@ -103,7 +103,7 @@ function listRoleChanges(periods) {
 
 /** @param {Period} period */
 function describeRole(period) {
-  const role = period.epoch ? `${period.role}, epoch ${period.epoch}` : period.role;
+  const role = period.epoch ? `${period.role} as of epoch ${period.epoch}` : period.role;
   return period.is_from_before_restart ? `${role} (before the restart)` : role;
 }
 

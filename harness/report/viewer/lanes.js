@@ -39,14 +39,28 @@ function listProcesses(ops) {
 }
 
 /**
+ * Return the lanes with a message, step or mark. Managers and the like count only during `span`.
+ *
  * @param {Run} run
  * @param {Set<number>} messages
  * @param {RunEvent[]} events
+ * @param {Span} span
  */
-function findActiveLanes(run, messages, events) {
-  const active = new Set([...messages].flatMap((index) => run.getEndpoints(index)));
+function findActiveLanes(run, messages, events, span) {
+  /** @type {Set<string>} */
+  const active = new Set();
+  /** @type {(lane: string, start: number, end: number) => void} */
+  const add = (lane, start, end) => {
+    const canFold = run.nodes.has(lane) && !isReplica(run, lane);
+    if (!canFold || (start <= span[1] && end >= span[0])) active.add(lane);
+  };
+  for (const index of messages) {
+    const { sent, received, sending_step } = run.messages[index];
+    const start = run.steps[sending_step ?? -1]?.time ?? sent;
+    for (const lane of run.getEndpoints(index)) add(lane, start, received ?? sent);
+  }
   for (const event of events) {
-    if (event.kind === "step" || event.kind === "mark") active.add(event.lane);
+    if (event.kind === "step" || event.kind === "mark") add(event.lane, event.time, event.time);
   }
   return active;
 }

@@ -17,8 +17,9 @@ function drawMessages(drawing) {
   if (visible.length > MAX_DRAWN_EVENTS) return false;
   const selected = visible.filter((index) => selectedMessages.has(index));
   const dropped = visible.filter((index) => run.messages[index].outcome === "dropped");
+  const main = visible.filter((index) => !scene.contextMessages.has(index));
   // The first ones are most likely to find room for a label.
-  const ordered = [...new Set([...selected, ...dropped, ...visible])];
+  const ordered = [...new Set([...selected, ...dropped, ...main, ...visible])];
   const lines = ordered.map((index) => drawMessage(drawing, index));
   ordered.forEach((index, position) => labelMessage(drawing, index, lines[position]));
   return true;
@@ -68,6 +69,7 @@ function drawMessage(drawing, index) {
     "data-event": scene.run.getMessageEventId(index),
     "data-message": index,
   });
+  group.classList.toggle("context", !isSelected && scene.contextMessages.has(index));
   addSvg(
     group,
     "title",

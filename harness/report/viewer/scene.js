@@ -36,7 +36,8 @@ function findOperationSteps(run, op) {
 
 /**
  * Return the steps and messages of an anomaly's latest operations, the ranked steps, and those
- * that set the fields of the node on which the page opens.
+ * that set the fields of the node on which the page opens. If the operations have messages, all
+ * others are only context.
  *
  * @param {Run} run
  * @param {Anomaly | undefined} anomaly
@@ -44,9 +45,10 @@ function findOperationSteps(run, op) {
 function findRelatedEvents(run, anomaly) {
   const indices = [anomaly?.violating_op ?? -1, ...(anomaly?.ops.slice(-MAX_FOLLOWED_OPS) ?? [])];
   const steps = new Set(listOps(run, indices).flatMap((op) => [...findOperationSteps(run, op)]));
+  const opMessages = new Set(listStepMessages(run, steps));
   // One step may answer many clients, so a reply is shown only with the step that received it.
   const messages = new Set(
-    listStepMessages(run, steps).filter((index) => {
+    [...opMessages].filter((index) => {
       const { target, outcome } = run.messages[index];
       return run.nodes.has(target) || outcome === "dropped";
     }),
@@ -67,7 +69,8 @@ function findRelatedEvents(run, anomaly) {
     if (step.rank && anomaly === run.data.anomalies[0]) steps.add(index);
     if (steps.has(index) && step.message !== undefined) messages.add(step.message);
   });
-  return { steps, messages };
+  const context = [...messages].filter((index) => opMessages.size && !opMessages.has(index));
+  return { steps, messages, contextMessages: new Set(context) };
 }
 
 /**
@@ -163,7 +166,9 @@ function buildScene(run, settings) {
   for (const [op] of linearization?.illegal_next_ops.slice(0, 1) ?? []) mainOps.add(op);
   if (selected.kind === "op" && !settings.allOps) mainOps.add(selected.index);
 
-  const related = followed ? followOperation(run, followed) : findRelatedEvents(run, anomaly);
+  const related = followed
+    ? { ...followOperation(run, followed), contextMessages: new Set() }
+    : findRelatedEvents(run, anomaly);
   const showsAll = settings.allMessages || !run.steps.length;
   const { steps, messages } = showsAll
     ? { steps: new Set(run.steps.keys()), messages: new Set(run.messages.keys()) }
@@ -214,7 +219,14 @@ function buildScene(run, settings) {
     const { sent, received } = run.messages[index];
     times.push(sent, received ?? sent);
   }
-  const activeLanes = findActiveLanes(run, messages, events);
+  /** @type {Span} */
+  let span = [0, Infinity];
+  if (mainOps.size && !followed && !showsAll) {
+    // In a run with many faults, every node takes part at some time.
+    const opTimes = listOps(run, mainOps).flatMap((op) => [op.start, op.end]);
+    span = [Math.min(selected.time, ...opTimes), Math.max(selected.time, ...opTimes)];
+  }
+  const activeLanes = findActiveLanes(run, messages, events, span);
   const canFold = messages.size > 0 && !settings.allNodes;
   const foldedNodes = new Set(canFold ? findIdleNodes(run, activeLanes, selected) : []);
   const scale = new TimeScale(settings.toScale ? [] : times, run.data.end);
@@ -229,6 +241,7 @@ function buildScene(run, settings) {
     steps,
     messages,
     selectedMessages,
+    contextMessages: showsAll ? new Set() : related.contextMessages,
     events,
     activeLanes,
     foldedNodes,

@@ -165,6 +165,7 @@
  * @property {Set<number>} steps
  * @property {Set<number>} messages
  * @property {Set<number>} selectedMessages
+ * @property {Set<number>} contextMessages Those that belong to none of the anomaly's operations.
  * @property {RunEvent[]} events The events on the timeline.
  * @property {Set<string>} activeLanes The nodes and processes with a message, step or mark.
  * @property {Set<string>} foldedNodes The nodes that share one lane, because they take no part.

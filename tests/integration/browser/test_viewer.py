@@ -93,6 +93,14 @@ def test_page_opens_on_the_stale_answer_and_shows_its_cause(page: Any, run_dir: 
     page.wait_for_selector(f".row.selected[data-event={opening}]")
 
 
+def test_messages_of_the_counterexample_stand_out(page: Any) -> None:
+    assert page.locator(".arrow.context").count()
+    own = page.locator(".arrow:not(.context, .selected) title").all_text_contents()
+    assert any("→ process" in title for title in own)
+    page.click("#all-messages")
+    assert not page.locator(".arrow.context").count()
+
+
 def test_all_panels_follow_one_selection(page: Any) -> None:
     operation = page.locator("#proof .cycle button").first
     operation.click()
