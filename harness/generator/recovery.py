@@ -109,39 +109,53 @@ class UntilRecovered(Struct, frozen=True):
     observer: RecoveryObserver
     deadline: Nanos = -1  # -1 until the last nemesis operation has completed.
     is_draining: bool = False  # The observer was satisfied, but pending requests may still fail.
+    nemesis_idle_until: Nanos = 0  # The end of a firm wait, during which polls are skipped.
 
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
         """Emit the next fault or client op, or end once the system has recovered or timed out."""
-        wake_at = self.deadline
-        faults = self.nemesis
-        if wake_at < 0:
-            step = faults.op(ctx)
-            if step is None and ctx.restrict(thread_mask([NEMESIS])).is_idle:
-                return replace(self, deadline=ctx.time + self.timeout).op(ctx)
-            fault, faults = step or (Pending(FOREVER), NOTHING)
-            if type(fault) is not Pending:
-                return fault, replace(self, nemesis=faults)
-            wake_at = fault.at
-        elif ctx.time >= wake_at:
+        if self.deadline >= 0:
+            return self._poll_after_faults(ctx)
+        if ctx.time < self.nemesis_idle_until:
+            return self._poll_clients(ctx, self.nemesis_idle_until, is_firm=True)
+
+        step = self.nemesis.op(ctx)
+        if step is None and ctx.restrict(thread_mask([NEMESIS])).is_idle:
+            return replace(self, deadline=ctx.time + self.timeout).op(ctx)
+        fault, faults = step or (Pending(FOREVER), NOTHING)
+        if type(fault) is not Pending:
+            return fault, replace(self, nemesis=faults)
+        polled = replace(self, nemesis=faults, nemesis_idle_until=fault.at if fault.is_firm else 0)
+        return polled._poll_clients(ctx, fault.at, is_firm=fault.is_firm)
+
+    def _poll_after_faults(self, ctx: Context) -> GeneratorStep:
+        if ctx.time >= self.deadline:
             return None
-        elif (self.is_draining and not ctx.is_idle) or not self.observer.needs_requests(ctx.time):
-            return None if ctx.is_idle else (Pending(wake_at), replace(self, is_draining=True))
+        if (self.is_draining and not ctx.is_idle) or not self.observer.needs_requests(ctx.time):
+            if ctx.is_idle:
+                return None
+            return Pending(self.deadline), replace(self, is_draining=True)
+        return replace(self, is_draining=False)._poll_clients(ctx, self.deadline, is_firm=False)
+
+    def _poll_clients(self, ctx: Context, wake_at: Nanos, *, is_firm: bool) -> GeneratorStep:
+        """Emit a client op, or wait until `wake_at` at the latest."""
         step = self.clients.op(ctx)
         if step is None:
-            return None if self.deadline >= 0 else (Pending(wake_at), replace(self, nemesis=faults))
-        result, next_gen = step
+            return None if self.deadline >= 0 else (Pending(wake_at), self)
+        result, ops = step
         if type(result) is Pending:
-            result = Pending(min(wake_at, result.at))
-        return result, replace(self, clients=next_gen, nemesis=faults, is_draining=False)
+            result = Pending(min(wake_at, result.at), is_firm and result.is_firm)
+        return result, self if ops is self.clients else replace(self, clients=ops)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass a history event to the observer and to both generators."""
         self.observer.record(event)
         ops = self.clients.update(ctx, event) if self.clients.wants_events else self.clients
         faults = self.nemesis.update(ctx, event) if self.nemesis.wants_events else self.nemesis
-        return replace(self, clients=ops, nemesis=faults)
+        if faults is not self.nemesis:
+            return replace(self, clients=ops, nemesis=faults, nemesis_idle_until=0)
+        return self if ops is self.clients else replace(self, clients=ops)
 
 
 def until_recovered(
