@@ -104,7 +104,7 @@ class RaftLeader(Generic[CommandT]):
         raft = self.raft
         index = raft.log.append(entry)
         for node, progress in self.progress.items():
-            if progress.inflight < self.raft.limits.append_window:
+            if len(progress.inflight) < self.raft.limits.append_window:
                 self._send_append_entries(node, progress)
         if new_progress is not None:
             self.progress = new_progress
@@ -133,7 +133,7 @@ class RaftLeader(Generic[CommandT]):
             progress.reset_inflight_if_stalled()
             with_entries = (
                 progress.last_heard_at >= cutoff
-                and progress.inflight < self.raft.limits.append_window
+                and len(progress.inflight) < self.raft.limits.append_window
             )
             self._send_append_entries(node, progress, with_entries=with_entries)
         raft.effects.append(SetTimer(HEARTBEAT_TIMER, raft.timeouts.heartbeat))
@@ -161,7 +161,7 @@ class RaftLeader(Generic[CommandT]):
         self, source: NodeId, progress: FollowerProgress, message: AppendAccepted
     ) -> None:
         """Advance the follower's match index, commit if possible, and send more entries."""
-        progress.inflight = max(0, progress.inflight - 1)
+        progress.release_inflight(message.match_index)
         if message.match_index > progress.match_index:
             progress.match_index = message.match_index
             progress.next_index = max(progress.next_index, message.match_index + 1)
@@ -170,7 +170,7 @@ class RaftLeader(Generic[CommandT]):
                 self._advance_commit()
         if (
             progress.next_index <= self.raft.log.last_index
-            and progress.inflight < self.raft.limits.append_window
+            and len(progress.inflight) < self.raft.limits.append_window
         ):
             self._send_append_entries(source, progress)
 
@@ -189,7 +189,7 @@ class RaftLeader(Generic[CommandT]):
         progress.next_index = max(
             progress.match_index + 1, min(message.conflict_index, message.prev_log_index)
         )
-        progress.inflight = 0
+        progress.inflight = []
         self._send_append_entries(source, progress)
 
     def _record_reply(
@@ -236,7 +236,7 @@ class RaftLeader(Generic[CommandT]):
             return
         progress.has_advanced = True
         progress.chunks_installed = message.chunks_received
-        progress.inflight = 0
+        progress.inflight = []
         if message.chunks_received == len(self.raft.snapshot_chunks):
             progress.match_index = log.snapshot_index
             progress.next_index = log.snapshot_index + 1
@@ -246,7 +246,7 @@ class RaftLeader(Generic[CommandT]):
     def _send_snapshot_chunk(self, node: NodeId, progress: FollowerProgress) -> None:
         """Send the next snapshot chunk to a follower that needs compacted entries."""
         raft = self.raft
-        progress.inflight = 1
+        progress.inflight = [raft.log.snapshot_index]
         log = raft.log
         chunks = raft.snapshot_chunks
         chunk_index = min(progress.chunks_installed, len(chunks) - 1)
@@ -285,7 +285,7 @@ class RaftLeader(Generic[CommandT]):
             entries = self._limit_batch_size(unsent)
         if entries:
             progress.next_index += len(entries)
-            progress.inflight += 1
+            progress.inflight.append(progress.next_index - 1)
         prev_term = raft.log.term_at(prev_index)
         round_ = self._reads.round
         raft.send(
@@ -431,7 +431,7 @@ class RaftLeader(Generic[CommandT]):
         self._advance_round()
         for node, progress in self.progress.items():
             self._send_append_entries(
-                node, progress, with_entries=progress.inflight < self.raft.limits.append_window
+                node, progress, with_entries=len(progress.inflight) < self.raft.limits.append_window
             )
         if self.raft.config.voters.keys() == {self.raft.node_id}:
             self._confirm_ready_reads()

@@ -25,7 +25,7 @@ class FollowerProgress:
     def __init__(self, next_index: int, now: Nanos) -> None:
         self.next_index = next_index  # The first entry not yet sent.
         self.match_index = 0  # The follower's log is known to match up to here.
-        self.inflight = 0  # The approximate number of unacknowledged, non-empty AppendEntries.
+        self.inflight: list[int] = []  # The last index of each unacknowledged batch or snapshot.
         self.last_heard_at = now
         self.disk_id: int | None = None  # As claimed by the follower; None until it replies.
         self.acked_round = 0
@@ -48,13 +48,22 @@ class FollowerProgress:
         self.last_reply = (round_, step)
         return True
 
+    def release_inflight(self, match_index: int) -> None:
+        """Free the window of the batches that the follower has stored, up to `match_index`.
+
+        Counting replies would not do. Each reply to an empty heartbeat would widen the window by
+        one, until a busy leader sent every entry in a message of its own.
+        """
+        while self.inflight and self.inflight[0] <= match_index:
+            del self.inflight[0]
+
     def reset_inflight_if_stalled(self) -> None:
         """Assume that unacknowledged appends were lost if the follower has stalled.
 
-        The follower has stalled if it made no progress since the previous heartbeat. Resetting the
-        count of in-flight appends lets the leader send again. If entries were really lost, the
+        The follower has stalled if it made no progress since the previous heartbeat. Forgetting
+        the in-flight appends lets the leader send again. If entries were really lost, the
         follower rejects the next AppendEntries, which causes a retransmission.
         """
         if not self.has_advanced:
-            self.inflight = 0
+            self.inflight = []
         self.has_advanced = False

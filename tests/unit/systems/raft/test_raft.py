@@ -526,3 +526,21 @@ def test_oversized_entry_is_sent_alone() -> None:
         if isinstance(x[1], AppendEntries)
     ]
     assert [e.term for e in append.entries] == [1]
+
+
+def test_replies_to_heartbeats_do_not_widen_the_append_window() -> None:
+    raft = make_node()
+    win_election(raft)
+    window = raft.limits.append_window
+    for seq in range(window + 10):
+        raft.propose("c1", seq, DummyCommand(seq), 0)
+    raft.take_effects()
+
+    def count_batches_sent_after(match_index: int) -> int:
+        sent = deliver(raft, "n2", AppendAccepted(raft.term, match_index, 0))
+        return sum(isinstance(message, AppendEntries) for _, message in sent)
+
+    assert count_batches_sent_after(0) == 0
+    assert count_batches_sent_after(1) == 1
+    raft.propose("c1", 100, DummyCommand(100), 0)
+    assert count_batches_sent_after(1) == 0
