@@ -544,9 +544,8 @@ def _make_epoch_interval(
     `prefix` starts the label, as in "group 2, ".
     """
     epoch, since, roles = epoch_state
-    holders = (
-        ", ".join(f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles) or "no leader"
-    )
+    leading = [f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles]
+    holders = ", ".join(leading) or "no leading role reported"
     name = f"{prefix}epoch {epoch}"
     number = f"{prefix}{epoch}"
     short_labels = (f"{number}: {roles.get('leader', holders)}", number)
