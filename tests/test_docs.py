@@ -122,8 +122,7 @@ def matches_command(pattern: str, command: DocumentedCommand) -> bool:
 
 @pytest.fixture
 def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Change to a temporary directory that resembles a reader's checkout."""
-    shutil.copytree(ROOT / "plans", tmp_path / "plans")
+    """Change to a temporary directory that resembles a reader's checkout, except for plans/."""
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     for tree in TREES[1:]:
         (tmp_path / tree.name).symlink_to(tree)
@@ -143,6 +142,7 @@ def save_examples(page: Path, directory: Path) -> None:
 
 @pytest.mark.parametrize("command", [to_marked_param(command) for command in COMMANDS])
 def test_documented_command_runs(command: DocumentedCommand, docs_workdir: Path) -> None:
+    shutil.copytree(ROOT / "plans", docs_workdir / "plans")
     save_examples(command.page, docs_workdir)
     for pattern, setup_command in SETUP_COMMANDS.items():
         if matches_command(pattern, command):
@@ -167,6 +167,8 @@ def normalize_output(text: str) -> str:
 def test_documented_command_has_valid_arguments(
     command: DocumentedCommand, docs_workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    if "plans" in command.line:  # The copy takes longer than the rest of this test.
+        shutil.copytree(ROOT / "plans", docs_workdir / "plans")
     save_examples(command.page, docs_workdir)
     argv = shlex.split(re.split(" [<>] ", command.line)[0])
     if argv[0] == "make":

@@ -20,8 +20,14 @@ def run(directory: Path, **plan: Any) -> RunResult:
     return run_plan(load_built_plan(path))
 
 
-@pytest.mark.quick
-@pytest.mark.parametrize("system", ["craq", "raft", {"name": "zookeeper", "read_mode": "sync"}])
+@pytest.mark.parametrize(
+    "system",
+    [
+        "craq",
+        pytest.param("raft", marks=pytest.mark.quick),
+        {"name": "zookeeper", "read_mode": "sync"},
+    ],
+)
 def test_delay_that_outlasts_its_healing_is_unknown(system: Any, tmp_path: Path) -> None:
     fault = {"fault": "slow", "targets": "n2", "delay": "60s", "at": "2s", "duration": "2s"}
     plan = {"system": system, "nemesis": [fault], "time_limit": "8s", "rate": 20}

@@ -102,6 +102,7 @@ def test_encrypted_upgraded_and_unanswered_requests_are_gaps(
     assert codes == ([GapCode.REQUESTS_NOT_DISTINGUISHED] if is_gap else [])
 
 
+@pytest.mark.slow
 def test_unknown_protocol_agrees_with_a_model_that_knows_each_request(seeds: Seeds) -> None:
     for seed in seeds(200):
         rng = Random(seed)

@@ -52,6 +52,7 @@ def check_kernels_agree(record: Callable[[list[int]], list[str]], chosen: list[i
 
 
 @NEEDS_COMPILED_KERNELS
+@pytest.mark.slow
 def test_compiled_and_uncompiled_kernels_agree(seeds: Seeds) -> None:
     check_kernels_agree(record_transcript, list(seeds(12)))
 

@@ -157,6 +157,7 @@ def test_report_includes_all_plots_and_anomalies(report_dir: Path, anomalous_run
     assert "7 connections from others were refused" in page.text
 
 
+@pytest.mark.slow
 def test_each_anomaly_has_its_own_plot_even_if_keys_collide(
     report_dir: Path,
 ) -> None:

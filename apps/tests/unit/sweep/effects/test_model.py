@@ -41,6 +41,7 @@ def assert_agreement(case: GeneratedEffectCase) -> None:
 
 
 @pytest.mark.parametrize("count", [100, pytest.param(3000, marks=NIGHT_ONLY)])
+@pytest.mark.slow
 def test_checker_agrees_with_independent_model(seeds: Seeds, count: int) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds(count):

@@ -58,6 +58,7 @@ def test_every_option_has_a_description() -> None:
     assert undocumented == []
 
 
+@pytest.mark.slow
 def test_every_plan_in_the_repository_matches_the_schema() -> None:
     plans = repository_plans()
     assert len(plans) > 150

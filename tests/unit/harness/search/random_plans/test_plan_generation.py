@@ -33,6 +33,7 @@ def test_plans_that_expect_an_anomaly_are_not_base_plans() -> None:
     assert names == {"clock-raft-index", "clock-raft-step-back", "clock-zookeeper"}
 
 
+@pytest.mark.slow
 def test_each_seed_generates_a_distinct_plan_that_round_trips(seeds: Seeds, tmp_path: Path) -> None:
     base = base_plans("craq-*.yaml")
     for seed in seeds(10):
