@@ -125,4 +125,6 @@ def _pack(bundles: Iterable[CaBundle], certificate: bytes) -> bytes:
             entry.size = len(content)
             entry.pax_headers = {}
             archive.addfile(entry, io.BytesIO(content))
-    return output.getvalue()
+        size = output.tell() + 2 * tarfile.BLOCKSIZE  # Two empty blocks end an archive.
+    # Podman may fail with a broken pipe on the padding that follows (Buildah's issue 6573).
+    return output.getvalue()[:size]

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import io
 import socket
+import tarfile
 
 import pytest
 
-from weaklink.apps.compose.containers.ca_bundles import is_ca_bundle
+from weaklink.apps.compose.containers.ca_bundles import CaBundle, _pack, is_ca_bundle
 from weaklink.apps.compose.containers.helper_main import NameServer
 from weaklink.apps.intercept.certificates import RunAuthority
 
@@ -49,3 +51,11 @@ def test_chains_keys_and_source_code_are_not_bundles() -> None:
     assert not is_ca_bundle(issued[issued.index(b"-----BEGIN CERT") :] + authority.pem)
     assert not is_ca_bundle(issued + roots)
     assert not is_ca_bundle(b"const roots = `" + roots + b"`")
+
+
+def test_archive_of_bundles_has_no_padding_after_its_end() -> None:
+    packed = _pack([CaBundle(tarfile.TarInfo("roots.pem"), b"old")], b"new")
+    assert len(packed) == 4 * tarfile.BLOCKSIZE  # A header, the content, and two empty blocks.
+    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+        bundle = archive.extractfile("roots.pem")
+        assert bundle and bundle.read() == b"old\nnew"
