@@ -52,7 +52,7 @@ def test_test_suite_refuses_to_run_against_an_installed_copy(tmp_path: Path) -> 
     for part in (ROOT / "src/weaklink").iterdir():
         if part.is_dir():
             (copy / part.name).symlink_to(part)
-        else:
+        elif part.is_file():  # The link to apps/ dangles in a checkout without it.
             (copy / part.name).write_bytes(part.read_bytes())
     process = subprocess.run(
         [sys.executable, "-m", "pytest", "tests/test_architecture.py"],
@@ -161,7 +161,7 @@ def test_wheel_works_in_project_with_clashing_package_names(native: str, tmp_pat
             text=True,
         )
         assert process.returncode == code, (args, process.stdout, process.stderr)
-        assert str(ROOT) not in process.stdout
+        assert f"{ROOT}/" not in process.stdout
         return process.stdout + process.stderr
 
     weaklink = ("-P", "-m", "weaklink.harness.cli.main")

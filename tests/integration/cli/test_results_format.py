@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.paths import DATA
+from tests.support.paths import DATA, ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.campaign_stats import load_tallies
@@ -35,6 +35,9 @@ def old_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])  # For speed.
     (run_dir,) = RESULTS.glob("split/*")
     (tally,) = RESULTS.glob("sessions/*")
+    if not (ROOT / "apps").exists():  # That format wrote out the keys of application testing too.
+        plan = run_dir / "plan.yaml"
+        plan.write_text(plan.read_text().replace("properties: []\n", ""))
     last_month = f"{datetime.now(UTC) - timedelta(days=30):%Y-%m-%d}"
     for path in (tally, RESULTS / "failures.json"):
         text = re.sub(r"\d{4}-\d\d-\d\d", last_month, path.read_text())
