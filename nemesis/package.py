@@ -171,6 +171,9 @@ def _schedule_final_heals(packages: Sequence[NemesisPackage]) -> FinalHeals:
 
     Faults that need an admin operation, such as adding a member back, are healed last, when no
     other fault can block them. Within each group, those that restart nodes are healed first.
+
+    Such faults can still block each other, as when a repair needs the vote of a node that is down
+    until it is wiped. All but the last are therefore healed a second time.
     """
     admin_faults = frozenset(
         package.name for package in packages if RunAdminOp in package.nemesis.required_actions
@@ -179,5 +182,7 @@ def _schedule_final_heals(packages: Sequence[NemesisPackage]) -> FinalHeals:
     def rank(package: NemesisPackage) -> tuple[bool, bool]:
         return package.name in admin_faults, StartNode not in package.nemesis.required_actions
 
-    stop_ops = tuple(package.final_generator for package in sorted(packages, key=rank))
+    ordered = sorted(packages, key=rank)
+    repeated = [package for package in ordered[:-1] if package.name in admin_faults]
+    stop_ops = tuple(package.final_generator for package in ordered + repeated)
     return FinalHeals(stop_ops, admin_faults)

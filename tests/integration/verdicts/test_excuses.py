@@ -72,3 +72,16 @@ def test_lock_holder_that_oversleeps_is_no_outage(tmp_path: Path) -> None:
     operations = result.evidence.operations
     assert operations["write"].failed and operations["release"].failed
     assert result.results["availability"].data["unserved"] == {}
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_final_heals_repair_a_node_that_needs_another_faults_node(
+    step: int, tmp_path: Path
+) -> None:
+    faults = [
+        {"fault": "corrupt", "targets": "n1", "at": "2s"},
+        {"fault": "kill", "targets": "n2", "wipe": True, "at": "3s"},
+    ]
+    result = run(tmp_path, system="raft", nodes=3, nemesis=faults[::step], time_limit="4s", rate=30)
+    assert result.results["convergence"].verdict == "valid", result.summary
+    assert result.results["availability"].verdict == "valid", result.summary
