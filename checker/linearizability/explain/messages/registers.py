@@ -138,12 +138,14 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
     explanation = context.explanation
     if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
         return explanation
+    reads = [op for op in explanation.ops if op.f in READ_OPS and op.is_certain and op != last_op]
+    if not reads:
+        return explanation
     new_value = _observed_value(last_op)
     writers = _find_writers(ops, new_value, last_op)
     if not writers or _find_overwriter(model, ops, new_value, last_op):
         return explanation
     newest = max(writers, key=_write_rank)
-    reads = [op for op in explanation.ops if op.f in READ_OPS and op.is_certain and op != last_op]
     for read in reads:
         if values_equal(read.result, new_value):
             continue

@@ -10,6 +10,7 @@ from weaklink.checker.linearizability.explain.counterexample import (
     ViolationExplanation,
     find_writes_of,
     observed_values,
+    stores_value,
 )
 from weaklink.checker.linearizability.explain.messages import generic, phrases, registers
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
@@ -74,6 +75,11 @@ def _find_failed_write(
     if story.candidates:
         return None
     seen = observed_values(last_op)[-1]
+    shows_refusal = any(
+        op.f == "refused" and stores_value("cas", op.value, seen) for op in story.ops
+    )
+    if len(story.ops) > 1 and not shows_refusal:
+        return None  # The search below decodes the whole history.
     failed_id, _ = phrases.find_failed_write(proof.history, last_op.op_id, seen)
     if failed_id is None or any(op.op_id == failed_id for op in story.ops):
         return failed_id
