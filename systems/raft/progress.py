@@ -52,7 +52,7 @@ class FollowerProgress:
         """Free the window of the batches that the follower has stored, up to `match_index`.
 
         Counting replies would not do. Each reply to an empty heartbeat would widen the window by
-        one, until a busy leader sent every entry in a message of its own.
+        one, until a busy leader sent every entry in a separate message.
         """
         while self.inflight and self.inflight[0] <= match_index:
             del self.inflight[0]

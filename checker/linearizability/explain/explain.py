@@ -142,28 +142,29 @@ def explain_key(
     context = HeadlineContext(history, model, ops, explanation, last_op, stale_suffix)
     build_proof = partial(_build_proof, key, original_model, last_op, required_ids)
     proof = build_proof(context)
-    shown = _list_shown_ops(context, proof)
+    list_shown = partial(_list_shown_ops, context, proof)  # This scans all operations.
     find_orders = partial(find_partial_linearizations, history, model, ops, end_rank)
     find_proof_orders = partial(find_orders, counterexample, budget)
 
     # A register's proof is extended to a story, or else replaced by one.
     if is_plain_register(model, cuts.ops if cuts else ops):
         if cuts is None or explanation.code == FindingCode.SELF_CONTRADICTION:
-            extended = add_unique_writes(model, ops, explanation, shown, last_op)
+            extended = add_unique_writes(model, ops, explanation, list_shown(), last_op)
             if extended is explanation:
                 return proof, find_proof_orders
             if extended:
                 anomaly = build_proof(replace(context, explanation=extended))
                 return replace(anomaly, minimal_proof=proof), find_proof_orders
         cuts = cuts or HistoryCuts(model, take_prefix(ops, end_rank))
-        core_ops = explanation.core_ops or take_prefix(shown, end_rank)
+        core_ops = explanation.core_ops or take_prefix(list_shown(), end_rank)
         if story := StoryFinder(cuts, ops, last_op, budget).find(core_ops):
-            context, note = stories.explain_story(context, story, last_op)
+            context, note = stories.explain_story(context, story, cuts.ops, last_op)
             anomaly = _build_anomaly(context, key, last_op)
             example = Counterexample(list(take_prefix(story.ops, end_rank)), [model.initial()])
             find_story_orders = partial(find_orders, example, budget, is_story=True)
             return replace(anomaly, notes=(note,), minimal_proof=proof), find_story_orders
 
+    shown = list_shown()
     marked = explanation.culprit or last_op
     if len(shown) > MAX_LISTED_OPS or not is_valid_without(model, shown, marked):
         proof = replace(proof, notes=(stories.PROOF_ONLY_NOTE, *proof.notes))

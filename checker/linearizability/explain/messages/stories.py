@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
     Counterexample,
     ViolationExplanation,
@@ -30,9 +32,11 @@ PROOF_ONLY_NOTE = (
 
 
 def explain_story(
-    proof: HeadlineContext, story: RegisterStory, last_op: Operation
+    proof: HeadlineContext, story: RegisterStory, prefix: Sequence[Operation], last_op: Operation
 ) -> tuple[HeadlineContext, str]:
     """Explain a violation by its story instead of its `proof`.
+
+    `prefix` has the register's operations up to the return of `last_op`.
 
     Returns:
         The context with the new explanation, and the sentence about the omitted operations.
@@ -41,7 +45,7 @@ def explain_story(
     explanation = generic.explain_counterexample(
         proof.history,
         model,
-        take_prefix(proof.ops, last_op.ret),
+        prefix,
         Counterexample(story.ops, [model.initial()]),
         last_op,
         None,
