@@ -43,6 +43,7 @@ SETUP_COMMANDS = {  # Command pattern -> command to run first.
     r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
     r"< commands": "echo nodes > commands",
+    r"report craq-kill-tail": "weaklink run craq-kill-tail",
 }
 REQUIRED_CAPABILITIES = {  # Command pattern -> capability name in `weaklink doctor`.
     r"namespaces|etcd-(faults|robustness)": "hosts: namespaces",
