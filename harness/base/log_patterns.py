@@ -12,6 +12,7 @@ from weaklink.harness.base.errors import UserError
 INITIAL_BUDGET_S = 2.0
 BUDGET_PER_LINE_S = 0.001
 ANSI_COLOR = re.compile(r"\x1b\[[0-9;]*m")  # Removed from a line before it is searched.
+_BACKTRACKING_CHARACTERS = frozenset("*+?{(")
 
 
 class PatternTimeoutError(UserError):
@@ -29,6 +30,8 @@ class LogPattern:
         self.pattern = pattern
         self._search = regex.compile(pattern).search
         self._budget_s = INITIAL_BUDGET_S
+        # Reading the CPU clock costs far more than searching a line for a fixed text.
+        self._needs_budget = not _BACKTRACKING_CHARACTERS.isdisjoint(pattern)
 
     def search(self, line: str) -> str | None:
         """Return the first match in `line`, or None.
@@ -36,6 +39,10 @@ class LogPattern:
         Raises:
             PatternTimeoutError: If the time budget is exhausted.
         """
+        if not self._needs_budget:
+            match = self._search(line)
+            return None if match is None else str(match[0])
+
         self._budget_s = min(max(self._budget_s, 0.0) + BUDGET_PER_LINE_S, INITIAL_BUDGET_S)
         started = process_time()
         try:
