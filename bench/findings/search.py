@@ -10,7 +10,7 @@ zookeeper-server and ovsdb.
 
 Each search has a new results directory, so it remembers nothing. It appends one line to
 search.jsonl, even if it is interrupted. A signature only names a symptom: read the run's report to
-decide which bug it shows.
+decide which bug it shows. Failures are not shrunk after the search's time is up.
 """
 
 from __future__ import annotations
@@ -29,10 +29,17 @@ import click
 import msgspec
 from msgspec import Struct
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.cli.commands.fuzz import print_event
 from weaklink.harness.search.api import build_options
-from weaklink.harness.search.events import FailureFound, RunFinished, SearchEvent, SearchFinished
+from weaklink.harness.search.events import (
+    FailureFound,
+    RunFinished,
+    SearchEvent,
+    SearchFinished,
+    ShrinkStarted,
+)
 from weaklink.harness.search.fuzz import fuzz_search
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -177,6 +184,8 @@ def main(
             for event in search:
                 print_event(options, event)
                 meter.add(event)
+                if isinstance(event, ShrinkStarted) and record.seconds >= options.max_time / SECOND:
+                    break
                 if stop_at and has_found_all(record, stop_at):
                     break
         finally:

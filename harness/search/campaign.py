@@ -369,6 +369,8 @@ class Campaign(Generic[R]):
             return self._make_shrink_task(*shrink)
         if now < self._deadline and (run := next(runs, None)):
             return self._make_run_task(run, self._source.overrides)
+        if shrink := self._budget.start_shrink(now, is_idle=True):
+            return self._make_shrink_task(*shrink)
         return None
 
     def _make_shrink_task(self, failed: RunResult, time_limit_s: float) -> ShrinkTask:

@@ -24,6 +24,7 @@ class CampaignBudget:
 
     Simulated failures are shrunk within the campaign's time. A live failure is rare and took long
     to find, so its shrinking may continue into an overtime, which is as long as its time limit.
+    It starts earlier only if all of that limit fits into the share of the time for shrinking.
 
     All times are seconds on one monotonic clock.
 
@@ -50,17 +51,26 @@ class CampaignBudget:
         """Queue a failed run for shrinking."""
         self._queue.append(failed)
 
-    def start_shrink(self, now_s: float) -> tuple[RunResult, float] | None:
-        """Return the run to shrink now and its time limit, or None if there is none."""
+    def start_shrink(
+        self, now_s: float, *, is_idle: bool = False
+    ) -> tuple[RunResult, float] | None:
+        """Return the run to shrink now and its time limit, or None if there is none.
+
+        `is_idle` says that the campaign has no run to start instead.
+        """
         elapsed_s = now_s - self._start_s
         remaining_s = self._max_time_s - elapsed_s
         used_s = sum(shrink.end_s - shrink.start_s for shrink in self._shrinks.values())
-        if remaining_s > 0 and used_s > SHRINK_TIME_FRACTION * self._jobs * elapsed_s:
+        available_s = SHRINK_TIME_FRACTION * self._jobs * elapsed_s - used_s
+        if remaining_s > 0 and available_s < 0:
             return None
 
-        while self._queue:
-            limit_s = self._choose_time_limit(self._queue[0], remaining_s, used_s)
-            failed = self._queue.pop(0)
+        for failed in list(self._queue):
+            limit_s = self._choose_time_limit(failed, remaining_s, used_s)
+            is_live = failed.driver.capabilities.mode == DriverMode.LIVE
+            if is_live and limit_s > available_s and not is_idle:
+                continue
+            self._queue.remove(failed)
             if limit_s > 0:
                 self._shrinks[failed.signature] = _ShrinkPeriod(now_s, now_s + limit_s)
                 return failed, limit_s

@@ -32,20 +32,32 @@ SIMULATED_RUN = replace(LIVE_RUN, driver=DriverKind.SIM, duration_s=5, time_use=
 def test_live_failure_is_shrunk_whenever_it_is_found(found_s: int, limit_s: int) -> None:
     budget = CampaignBudget(0, 1800, jobs=1)
     budget.request_shrink(LIVE_RUN)
-    assert budget.start_shrink(found_s) == (LIVE_RUN, limit_s)
+    assert budget.start_shrink(found_s, is_idle=True) == (LIVE_RUN, limit_s)
 
 
-def test_further_failures_wait_for_the_search_and_share_one_overtime() -> None:
-    budget = CampaignBudget(0, 1800, jobs=1)
+@pytest.mark.parametrize(
+    ("max_time_s", "expected"), [(1800, [(1800, 2400)]), (3600, [(2400, 3000), (3600, 4200)])]
+)
+def test_live_failures_wait_for_the_search_and_share_one_overtime(
+    max_time_s: int, expected: list[tuple[int, int]]
+) -> None:
+    budget = CampaignBudget(0, max_time_s, jobs=1)
     for signature in "abcdef":
         budget.request_shrink(replace(LIVE_RUN, signature=signature))
     periods = []
     now_s = 100.0
     while now_s < 5000:
-        if shrink := budget.start_shrink(now_s):
+        if shrink := budget.start_shrink(now_s, is_idle=now_s >= max_time_s):
             periods.append((now_s, now_s + shrink[1]))
         now_s += shrink[1] if shrink else 100
-    assert periods == [(100, 700), (1800, 2400)]
+    assert periods == expected
+
+
+def test_waiting_live_failure_does_not_delay_a_simulated_one() -> None:
+    budget = CampaignBudget(0, 1800, jobs=1)
+    budget.request_shrink(LIVE_RUN)
+    budget.request_shrink(SIMULATED_RUN)
+    assert budget.start_shrink(100) == (SIMULATED_RUN, 60)
 
 
 @pytest.mark.parametrize(
@@ -54,7 +66,7 @@ def test_further_failures_wait_for_the_search_and_share_one_overtime() -> None:
 def test_short_or_simulated_campaign_has_no_overtime(run: RunResult, max_time_s: int) -> None:
     budget = CampaignBudget(0, max_time_s, jobs=1)
     budget.request_shrink(run)
-    assert budget.start_shrink(61) is None
+    assert budget.start_shrink(61, is_idle=True) is None
 
 
 def test_time_of_all_jobs_counts_except_for_shrinking_and_simulation() -> None:
@@ -63,7 +75,7 @@ def test_time_of_all_jobs_counts_except_for_shrinking_and_simulation() -> None:
     assert not budget.time_use
     budget.finish_run(LIVE_RUN, 1083)  # Job 1, with 3 s of overhead. It then shrinks.
     budget.request_shrink(LIVE_RUN)
-    budget.start_shrink(1083)
+    budget.start_shrink(1083, is_idle=True)
     budget.finish_run(replace(LIVE_RUN, time_use=None), 1085)  # Job 2 has an error after 80 s.
     budget.finish_run(LIVE_RUN, 1166)  # Job 2, with 1 s of overhead.
     budget.finish_shrink(LIVE_RUN.signature, 1500)
