@@ -23,7 +23,7 @@ class Experience(Struct, frozen=True, kw_only=True):
     Attributes:
         recovery_times: The latest failovers and restarts.
         events: The system's events and kinds of files, also from earlier campaigns.
-        overheads_s: The time that each of the latest runs took to start, recover and stop.
+        overheads_s: The time that each of the latest runs spent outside its workload.
     """
 
     recovery_times: RecoveryTimes = RecoveryTimes()
@@ -40,7 +40,7 @@ class Experience(Struct, frozen=True, kw_only=True):
         )
         overheads_s = self.overheads_s
         if used := result.time_use:
-            overheads_s += (used.start_s + used.recovery_s + used.teardown_s,)
+            overheads_s += (used.total_s - used.faults_s - used.fault_free_s,)
         return replace(self, recovery_times=recovery_times, overheads_s=overheads_s[-MAX_SAMPLES:])
 
     @property

@@ -10,7 +10,7 @@ A live run must be long enough to be worth the start and the end of its cluster.
 from __future__ import annotations
 
 from random import Random
-from statistics import median_low
+from statistics import mean
 
 from msgspec import Struct
 
@@ -39,7 +39,7 @@ UNMEASURED_LIVE_FAILOVER = 2 * SECOND
 # Injecting a fault into processes takes time too, so the pace has a lower limit.
 LIVE_FAILOVER_RANGE = (SECOND, 10 * SECOND)
 FAILOVERS_PER_LIVE_RUN = 30
-WORKLOAD_PER_OVERHEAD = 5  # With the checks and the quiet periods, 70% then remains for faults.
+WORKLOAD_PER_OVERHEAD = 4  # Despite short first runs and quiet periods, 70% remains for faults.
 SHORTEST_LIVE_RUN = 15 * SECOND
 HIGH_LOAD_FACTOR = 10
 HIGH_RATE = 1000  # Per second. The load is not raised beyond this.
@@ -49,10 +49,10 @@ class LiveRunLength(Struct, frozen=True):
     """The bounds on the time limit of a generated live run, in nanoseconds."""
 
     shortest: Nanos = 60 * SECOND
-    longest: Nanos = 150 * SECOND
+    longest: Nanos = 180 * SECOND
 
     def fit_into(self, max_time: Nanos, plan_count: int) -> LiveRunLength:
-        """Return bounds with which a search of `max_time` can run each base plan twice."""
+        """Return bounds with which a search of `max_time` can run every base plan."""
         available = max(SHORTEST_LIVE_RUN, max_time // (2 * plan_count) // SECOND * SECOND)
         return LiveRunLength(min(self.shortest, available), min(self.longest, available))
 
@@ -60,7 +60,7 @@ class LiveRunLength(Struct, frozen=True):
         """Return the time limit for the next run."""
         wanted = FAILOVERS_PER_LIVE_RUN * choose_live_failover(experience)
         if experience.overheads_s:
-            overhead = round(median_low(experience.overheads_s) * SECOND)
+            overhead = round(mean(experience.overheads_s) * SECOND)
             wanted = max(wanted, WORKLOAD_PER_OVERHEAD * overhead)
         return min(self.longest, max(self.shortest, wanted // SECOND * SECOND))
 

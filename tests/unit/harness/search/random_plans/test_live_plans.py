@@ -69,7 +69,7 @@ def test_run_length_follows_the_system_and_fits_into_a_short_search() -> None:
     bounds = LiveRunLength()
     assert bounds.choose(make_experience(1)) == bounds.shortest
     assert bounds.choose(make_experience(3)) == 90 * SECOND
-    assert bounds.choose(Experience(overheads_s=(20, 20, 900))) == 100 * SECOND
+    assert bounds.choose(Experience(overheads_s=(10, 10, 55))) == 100 * SECOND
     assert bounds.fit_into(60 * SECOND, 1).choose(make_experience(9)) == 30 * SECOND
 
 
