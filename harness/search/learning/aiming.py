@@ -94,6 +94,18 @@ class AimChooser:
             aims.append(self._choose_aim(moments))
         return AimedEpisode(cause, aims)
 
+    def choose_catch_up_crash(self, service: str) -> AimedFault | None:
+        """Return the least-tried crash at a file event of a node that recovers or follows."""
+        crashes = [fault for fault in self._faults.get(service, ()) if fault in CRASHES]
+        moments = [
+            moment
+            for moment in self._moments
+            if moment.service == service
+            and moment.role != "leader"
+            and trigger_verb(moment.event) in HOLDING_VERBS
+        ]
+        return self._choose_aim(moments, crashes) if moments and crashes else None
+
     def choose_damage(self, service: str, limit: FaultLimit) -> tuple[str, str]:
         """Return the least-tried `files` and `mode` for `corrupt-file`, within its limit."""
         globs = [

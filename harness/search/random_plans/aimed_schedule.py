@@ -7,7 +7,7 @@ from typing import Any
 from weaklink.harness.analysis.event_coverage import CRASHES, STARTING, STOPPING_FAULTS, AimedFault
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.learning.aiming import AimedEpisode
+from weaklink.harness.search.learning.aiming import AimChooser, AimedEpisode
 from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 from weaklink.harness.search.random_plans.live_schedule import (
@@ -15,12 +15,15 @@ from weaklink.harness.search.random_plans.live_schedule import (
     INSTANT_FAULTS,
     LiveSchedule,
 )
-from weaklink.harness.search.random_plans.live_targets import ReplicaGroup
+from weaklink.harness.search.random_plans.live_targets import MIN_SIZE_WITH_MINORITY, ReplicaGroup
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.harness.store.learned_events import NO_CAUSE
+from weaklink.nemesis.target import TOGETHER
 
 # Without a limit, the faults whose events did not occur pile up, and then fire all at once.
 MAX_WAIT_IN_FAILOVERS = 15
+HANDOVER_PROBABILITY = 0.5
+FAILOVERS_PER_HANDOVER = 9
 
 
 class AimedSchedule(LiveSchedule):
@@ -33,6 +36,9 @@ class AimedSchedule(LiveSchedule):
         self._end = self._length * (1 - ENDING_SHARE) if ending else self._length
         self._now = self._failover
         while self._now + 3 * self._failover < self._end:
+            if self._rng.random() < HANDOVER_PROBABILITY and self._add_handover(chooser):
+                self._now += FAILOVERS_PER_HANDOVER * self._failover
+                continue
             episode = chooser.choose_episode()
             if episode is None:
                 self._now = 0
@@ -45,6 +51,51 @@ class AimedSchedule(LiveSchedule):
             self._end = self._length
             ending()
         return self._faults
+
+    def _add_handover(self, chooser: AimChooser) -> bool:
+        """Crash the only nodes that two successive majorities share, while they catch up.
+
+        In a healthy cluster, the leader repairs whatever a crash has done to a follower. Here, one
+        minority falls behind, and returns when another leaves. After its crash, it loses the nodes
+        from which it was catching up, and has to form a majority with the other minority.
+
+        Returns:
+            Whether the cluster, the known events and the remaining time allowed this episode.
+        """
+        failover = self._failover
+        group = self._choose_group()
+        if (
+            len(group.nodes) < MIN_SIZE_WITH_MINORITY
+            or self._now + FAILOVERS_PER_HANDOVER * failover > self._end
+            or (aim := chooser.choose_catch_up_crash(group.service)) is None
+        ):
+            return False
+        nodes = self._rng.sample(group.nodes, len(group.nodes))
+        size = (len(nodes) - 1) // 2
+        lagging = {TOGETHER: nodes[:size]}
+        absent = {TOGETHER: nodes[size : 2 * size]}
+        sources = {TOGETHER: nodes[2 * size :]}
+
+        return_time = self._sample_failovers(1.5, 2.5)
+        wait = 3 * failover
+        self._add(group, "kill", 0, return_time, targets=lagging)
+        kind = self._choose_kind("kill", "partition")
+        self._add(group, kind, return_time - failover / 2, wait + failover / 2, targets=absent)
+
+        label = f"handover-{len(self._faults)}"
+        self._add_aimed_fault(
+            group,
+            aim,
+            nodes[0],
+            return_time,
+            label=label,
+            targets=lagging,
+            duration=format_ms(failover / 4),
+            until=format_ms(self._now + return_time + wait),
+        )
+        options = {"targets": sources, "follows": label, "duration": format_ms(4.5 * failover)}
+        self._append(group, ComponentSpec("partition", options))
+        return True
 
     def _add_aimed_episode(self, episode: AimedEpisode) -> float:
         """Add the episode's faults, and return the duration of the one that provokes its events."""
@@ -83,7 +134,7 @@ class AimedSchedule(LiveSchedule):
         return limit is not None and (limit.minority_only or name in DISK_LOSSES)
 
     def _add_aimed_fault(
-        self, group: ReplicaGroup, aim: AimedFault, selection: str, offset: float
+        self, group: ReplicaGroup, aim: AimedFault, selection: str, offset: float, **changes: Any
     ) -> None:
         """Add a fault that fires at most once, in its own episode or in one of the next two."""
         deadline = min(self._end, self._now + MAX_WAIT_IN_FAILOVERS * self._failover)
@@ -100,4 +151,4 @@ class AimedSchedule(LiveSchedule):
             options["targets"] = "follower"
         if fault.name not in INSTANT_FAULTS:
             options["duration"] = format_ms(self._sample_failovers(0.3, 2))
-        self._append(group, ComponentSpec(fault.name, options))
+        self._append(group, ComponentSpec(fault.name, options | changes))

@@ -206,6 +206,8 @@ class LiveSchedule:
             scenarios += [self._disturb_two_groups] * len(scenarios)
         if any(len(group.nodes) > 1 for group in self._groups):
             scenarios.append(self._crash_after_catching_up)
+            if "slow-disk" in self._tolerated:
+                scenarios.append(self._fail_over_with_disk_backlog)
         self._rng.shuffle(scenarios)
 
         if len(self._experience.recovery_times.restarts) < MIN_RESTARTS_MEASURED:
@@ -268,6 +270,19 @@ class LiveSchedule:
         kind = self._choose_kind("kill", "partition", "pause")
         self._add(group, kind, crash_time, outage, targets=self._leader)
         return crash_time + outage
+
+    def _fail_over_with_disk_backlog(self, group: ReplicaGroup) -> float:
+        """Change leaders while a node's disk is behind its memory, and later restart it."""
+        node = self._rng.choice(group.nodes)
+        backlog_time = self._sample_failovers(0.5, 1)
+        outage = self._sample_failovers(1.2, 2)
+        delay = format_ms(self._sample_failovers(0.02, 0.3))
+        self._add(group, "slow-disk", 0, backlog_time + outage, targets=node, delay=delay)
+        kind = self._choose_kind("kill", "partition")
+        self._add(group, kind, backlog_time, outage, targets=self._leader)
+        restart_time = backlog_time + outage + self._sample_failovers(1, 2)
+        self._add(group, "kill", restart_time, self._sample_failovers(0.05, 0.3), targets=node)
+        return restart_time
 
     def _operate_on_busy_node(self, group: ReplicaGroup) -> float:
         """Aim administrative requests at a node while it leaves, joins, recovers or is cut off."""
