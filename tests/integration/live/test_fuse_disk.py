@@ -17,6 +17,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from weaklink.harness.base.file_names import SYNCED_DIR
 from weaklink.harness.contracts.nemesis import PowerFailure
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import fuse
@@ -321,3 +322,25 @@ def test_random_writes_and_syncs_match_reference_model(disk: FuseDiskMount) -> N
         assert read_data_files(disk) == current
     disk.power_fail()
     assert read_data_files(disk) == durable
+
+
+@pytest.mark.parametrize("write_count", [2, 200])
+def test_sync_keeps_scattered_writes(disk: FuseDiskMount, write_count: int) -> None:
+    rng = Random(write_count)
+    expected = bytearray(10_000)
+    path = disk.data_dir / "table"
+    write(path, bytes(expected), offset=0, sync=True)
+    for remaining in reversed(range(write_count)):
+        offset = rng.randrange(9_900)
+        chunk = rng.randbytes(rng.randrange(1, 100))
+        expected[offset : offset + len(chunk)] = chunk
+        write(path, chunk, offset=offset, sync=not remaining)
+    disk.power_fail()
+    assert path.read_bytes() == expected
+
+
+def test_sync_does_not_copy_the_hole_of_a_preallocated_log(disk: FuseDiskMount) -> None:
+    path = disk.data_dir / "log"
+    write(path, b"end", offset=1 << 24, sync=False)
+    write(path, b"header", offset=0, sync=True)
+    assert (disk.data_dir.with_name(SYNCED_DIR) / "log").stat().st_blocks < 1000

@@ -6,6 +6,7 @@ few system calls, because after each one, this thread competes with the event lo
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import stat
@@ -140,9 +141,20 @@ def have_same_contents(first: Path, second: Path) -> bool:
         stack.callback(os.close, first_fd)
         second_fd = os.open(second, os.O_RDONLY)
         stack.callback(os.close, second_fd)
+        offset = 0
         while True:
-            data = os.read(first_fd, COMPARE_CHUNK_BYTES)
-            if data != os.read(second_fd, COMPARE_CHUNK_BYTES):
+            data = os.pread(first_fd, COMPARE_CHUNK_BYTES, offset)
+            if data != os.pread(second_fd, COMPARE_CHUNK_BYTES, offset):
                 return False
             if len(data) < COMPARE_CHUNK_BYTES:
                 return True
+            offset += len(data)
+            offset = min(_skip_hole(first_fd, offset), _skip_hole(second_fd, offset))
+
+
+def _skip_hole(fd: int, offset: int) -> int:
+    """Return where the next data starts, or else the file's size. Preallocated logs are sparse."""
+    try:
+        return os.lseek(fd, offset, os.SEEK_DATA)
+    except OSError as error:
+        return os.fstat(fd).st_size if error.errno == errno.ENXIO else offset

@@ -52,14 +52,20 @@ static int check_space(void) {
     return !control[FULL_SLOT];
 }
 
-/* One byte range [start, end) that covers all writes to a file since its last fsync. */
-struct dirty_range {
+/* Byte ranges [start, end) that cover all writes to a file since its last fsync. They may cover
+ * more, which only costs time. One range would span a whole preallocated log or table. */
+enum { MAX_RANGES = 32 };
+struct byte_range {
+    off_t start, end;
+};
+struct dirty_file {
     dev_t dev;
     ino_t ino;
-    off_t start, end;
-    struct dirty_range *next;
+    struct dirty_file *next;
+    int range_count;
+    struct byte_range ranges[MAX_RANGES];
 };
-static struct dirty_range *dirty_ranges;
+static struct dirty_file *dirty_files;
 
 #define DECLARE_PATH(dir, path, out) \
     char out[PATH_MAX]; \
@@ -71,41 +77,49 @@ static struct dirty_range *dirty_ranges;
         return 0; \
     } while (0)
 
-/* Return the dirty range of an open file, creating an empty one if needed, or NULL on error. */
-static struct dirty_range *get_dirty_range(int fd) {
+/* Return the entry of an open file, creating an empty one if needed, or NULL on error. */
+static struct dirty_file *get_dirty_file(int fd) {
     struct stat st;
     if (fstat(fd, &st) == -1) return NULL;
-    for (struct dirty_range *range = dirty_ranges; range; range = range->next)
-        if (range->dev == st.st_dev && range->ino == st.st_ino) return range;
-    struct dirty_range *range = calloc(1, sizeof *range);
-    if (range == NULL) return NULL;
-    *range = (struct dirty_range){st.st_dev, st.st_ino, 0, 0, dirty_ranges};
-    return dirty_ranges = range;
+    for (struct dirty_file *file = dirty_files; file; file = file->next)
+        if (file->dev == st.st_dev && file->ino == st.st_ino) return file;
+    struct dirty_file *file = calloc(1, sizeof *file);
+    if (file == NULL) return NULL;
+    *file = (struct dirty_file){st.st_dev, st.st_ino, dirty_files};
+    return dirty_files = file;
 }
 
-/* Drop the range of a file that is about to be deleted, since its inode number may be reused. */
-static void drop_dirty_range(const char *path) {
+/* Drop the entry of a file that is about to be deleted, since its inode number may be reused. */
+static void drop_dirty_file(const char *path) {
     struct stat st;
     if (lstat(path, &st) == -1 || st.st_nlink > 1) return;
-    for (struct dirty_range **range = &dirty_ranges; *range; range = &(*range)->next)
-        if ((*range)->dev == st.st_dev && (*range)->ino == st.st_ino) {
-            struct dirty_range *removed = *range;
-            *range = removed->next;
+    for (struct dirty_file **file = &dirty_files; *file; file = &(*file)->next)
+        if ((*file)->dev == st.st_dev && (*file)->ino == st.st_ino) {
+            struct dirty_file *removed = *file;
+            *file = removed->next;
             free(removed);
             return;
         }
 }
 
+/* Return the number of bytes between two ranges, which is negative if they overlap. */
+static off_t measure_gap(struct byte_range first, struct byte_range second) {
+    return first.start < second.start ? second.start - first.end : first.start - second.end;
+}
+
 static int mark_dirty(int fd, off_t start, off_t end) {
-    struct dirty_range *range = get_dirty_range(fd);
-    if (range == NULL) return -ENOMEM;
+    struct dirty_file *file = get_dirty_file(fd);
+    if (file == NULL) return -ENOMEM;
     if (end <= start) return 0;
-    if (range->start == range->end) {
-        range->start = start;
-        range->end = end;
+    struct byte_range added = {start, end}, *nearest = NULL;
+    for (int i = 0; i < file->range_count; i++)
+        if (nearest == NULL || measure_gap(file->ranges[i], added) < measure_gap(*nearest, added))
+            nearest = &file->ranges[i];
+    if (nearest == NULL || (measure_gap(*nearest, added) > 0 && file->range_count < MAX_RANGES)) {
+        file->ranges[file->range_count++] = added;
     } else {
-        if (start < range->start) range->start = start;
-        if (end > range->end) range->end = end;
+        if (start < nearest->start) nearest->start = start;
+        if (end > nearest->end) nearest->end = end;
     }
     return 0;
 }
@@ -152,28 +166,34 @@ static int delay_sync(void) {
     return 0;
 }
 
-/* Copy a file's size and dirty range to the synced directory. No real fsync is needed, because
+/* Copy the part of a range that is within the source file. */
+static int copy_range(int source_fd, int target_fd, struct byte_range range) {
+    static char buffer[1 << 16];
+    for (off_t offset = range.start; offset < range.end;) {
+        off_t remaining = range.end - offset;
+        size_t length = remaining < (off_t)sizeof buffer ? (size_t)remaining : sizeof buffer;
+        ssize_t bytes_read = pread(source_fd, buffer, length, offset);
+        if (bytes_read <= 0) break;
+        if (pwrite(target_fd, buffer, bytes_read, offset) != bytes_read)
+            return errno ? -errno : -EIO;
+        offset += bytes_read;
+    }
+    return 0;
+}
+
+/* Copy a file's size and dirty ranges to the synced directory. No real fsync is needed, because
  * the machine itself does not lose power. */
 static int sync_file(const char *path, int fd) {
     DECLARE_PATH(synced_dir, path, synced_path);
     struct stat st;
-    struct dirty_range *range = get_dirty_range(fd);
-    if (range == NULL || fstat(fd, &st) == -1) return -EIO;
+    struct dirty_file *file = get_dirty_file(fd);
+    if (file == NULL || fstat(fd, &st) == -1) return -EIO;
     int synced_fd = open(synced_path, O_WRONLY | O_CREAT, st.st_mode & 07777);
     if (synced_fd == -1) return -errno;
     int error = ftruncate(synced_fd, st.st_size) == -1 ? -errno : 0;
-    static char buffer[1 << 16];
-    off_t offset = range->start, end = range->end < st.st_size ? range->end : st.st_size;
-    while (!error && offset < end) {
-        size_t length =
-            end - offset < (off_t)sizeof buffer ? (size_t)(end - offset) : sizeof buffer;
-        ssize_t bytes_read = pread(fd, buffer, length, offset);
-        if (bytes_read <= 0) break;
-        if (pwrite(synced_fd, buffer, bytes_read, offset) != bytes_read)
-            error = errno ? -errno : -EIO;
-        offset += bytes_read;
-    }
-    if (!error) range->start = range->end = 0;
+    for (int i = 0; !error && i < file->range_count; i++)
+        error = copy_range(fd, synced_fd, file->ranges[i]);
+    if (!error) file->range_count = 0;
     close(synced_fd);
     return error;
 }
@@ -260,8 +280,9 @@ static int fs_fallocate(const char *path, int mode, off_t offset, off_t size,
                         struct fuse_file_info *info) {
     LOCK_UNTIL_RETURN;
     if (!check_space()) return -ENOSPC;
-    return fallocate(info->fh, mode, offset, size) == -1
-        ? -errno : mark_dirty(info->fh, offset, offset + size);
+    if (fallocate(info->fh, mode, offset, size) == -1) return -errno;
+    int changes_data = mode & ~FALLOC_FL_KEEP_SIZE;
+    return changes_data ? mark_dirty(info->fh, offset, offset + size) : 0;
 }
 
 static int fs_fsync(const char *path, int datasync, struct fuse_file_info *info) {
@@ -284,7 +305,7 @@ static int fs_unlink(const char *path) {
     LOCK_UNTIL_RETURN;
     DECLARE_PATH(work_dir, path, work_path);
     DECLARE_PATH(synced_dir, path, synced_path);
-    drop_dirty_range(work_path);
+    drop_dirty_file(work_path);
     RETURN_BOTH(unlink(work_path), unlink(synced_path));
 }
 
@@ -317,7 +338,7 @@ static int fs_rename(const char *from, const char *to, unsigned int flags) {
     DECLARE_PATH(work_dir, to, work_to);
     DECLARE_PATH(synced_dir, from, synced_from);
     DECLARE_PATH(synced_dir, to, synced_to);
-    if (!(flags & RENAME_NOREPLACE)) drop_dirty_range(work_to);
+    if (!(flags & RENAME_NOREPLACE)) drop_dirty_file(work_to);
     if (renameat2(AT_FDCWD, work_from, AT_FDCWD, work_to, flags) == -1) return -errno;
     return rename(synced_from, synced_to) == -1 && errno != ENOENT ? -errno : 0;
 }

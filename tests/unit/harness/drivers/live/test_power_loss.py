@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+from itertools import product
 from pathlib import Path
 from random import Random
 
@@ -12,7 +13,7 @@ import pytest
 
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, WORK_DIR
 from weaklink.harness.drivers.live.disks import fuse
-from weaklink.harness.drivers.live.disks.power_loss import restore_directory
+from weaklink.harness.drivers.live.disks.power_loss import have_same_contents, restore_directory
 from weaklink.harness.drivers.live.hosts.host import LocalCallMixin
 
 
@@ -68,3 +69,15 @@ def test_power_failure_runs_in_a_thread_and_keeps_synced_files(
     assert lost == {"files": 0, "bytes": 0, "synced": 1}
     assert threads[0] is not threading.current_thread()
     assert table.stat().st_mtime == 1
+
+
+def test_comparison_of_sparse_files_agrees_with_their_bytes(tmp_path: Path) -> None:
+    paths: list[Path] = []
+    for megabytes, offset, data in product((3, 4), (0, 5 << 19), (b"\0", b"x")):
+        paths.append(tmp_path / str(len(paths)))
+        with paths[-1].open("wb") as file:
+            file.truncate(megabytes << 20)
+            file.seek(offset)
+            file.write(data)
+    for first, second in product(paths, repeat=2):
+        assert have_same_contents(first, second) == (first.read_bytes() == second.read_bytes())
