@@ -191,6 +191,23 @@ def test_aimed_plan_provokes_its_events_and_has_a_valid_control(seed: int) -> No
     assert not any("trigger" in fault.options for fault in control.nemesis)
 
 
+@pytest.mark.parametrize("size", [3, 5])
+def test_handover_crashes_the_nodes_on_which_the_next_majority_depends(size: int) -> None:
+    base = ResolvedPlan(make_plan(time_limit="180s", nodes=size))
+    experience = Experience(events=make_events(SYNC, NodeMoment("creates *.wal", STARTING)))
+    faults = AimedSchedule(base, (), experience, 0, Random(0)).sample_aimed_run()
+    index = next(index for index, fault in enumerate(faults) if "label" in fault.options)
+    steps = faults[index - 2 : index + 2]
+    lagging, absent, crashed, sources = (step.options["targets"]["together"] for step in steps)
+    assert crashed == lagging
+    assert sorted([*lagging, *absent, *sources]) == list(base.system.nodes)
+    assert len(absent) < size / 2 < len(absent) + len(lagging)
+    assert faults[index].options["trigger"] == {"creates": "*.wal", "targets": lagging[0]}
+    plan = base.with_changes(nemesis=tuple(steps)).plan
+    assert not find_plan_errors(plan)
+    assert not find_plan_errors(randomize_timing(plan))
+
+
 def test_merged_shards_count_their_shared_past_once(tmp_path: Path) -> None:
     merged = tmp_path / "merged"
     EventMemory(merged, "etcd").add_run(make_events(SYNC))
