@@ -118,10 +118,13 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._samplers: dict[str, SamplerFactory] = {}
         self._sampler_gaps: list[Gap] = []
         self._experience = {plan.system.name: NO_EXPERIENCE for plan in self.plans}
-        self._run_length = LiveRunLength().fit_into(options.max_time, len(self.plans))
+        # Once each base plan has run, longer runs cannot keep one from having its turn.
+        self._first_run_length = LiveRunLength().fit_into(options.max_time, len(self.plans))
+        self._run_length = LiveRunLength().fit_into(options.max_time, min(3, len(self.plans)))
         keys = {assignment.partition("=")[0] for assignment in self.overrides.set_options}
         if self.overrides.time_limit is not None or "time_limit" in keys:
             self._run_length = LiveRunLength(self.plans[0].time_limit, self.plans[0].time_limit)
+            self._first_run_length = self._run_length
         self._events = EventTracker(self.plans, self.overrides.results_dir)
         self._has_random_timing = random_timing
         self._fault_runs = Counter[str]()
@@ -161,7 +164,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
             seed,
             self._samplers,
             experience,
-            self._run_length,
+            self._first_run_length if self._not_run else self._run_length,
             is_first_run=is_first_run,
         )
         if self._has_random_timing:

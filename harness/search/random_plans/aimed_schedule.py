@@ -46,10 +46,7 @@ class AimedSchedule(LiveSchedule):
             # The rest covers the aimed faults, the recovery from them, and some service.
             self._now += self._add_aimed_episode(episode) + self._sample_failovers(2.5, 4)
 
-        if ending:
-            self._now = self._end
-            self._end = self._length
-            ending()
+        self._finish(ending)
         return self._faults
 
     def _add_handover(self, chooser: AimChooser) -> bool:

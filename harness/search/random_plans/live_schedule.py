@@ -145,10 +145,7 @@ class LiveSchedule:
         self._now = STRATEGY_SHARE * self._length + self._failover
         self._add_episodes()
 
-        if ending:
-            self._now = self._end
-            self._end = self._length
-            ending()
+        self._finish(ending)
         return self._faults
 
     def _choose_ending(self) -> Callable[[], None] | None:
@@ -319,6 +316,16 @@ class LiveSchedule:
         return max(outage, lag + duration)
 
     # The third part.
+
+    def _finish(self, ending: Callable[[], None] | None) -> None:
+        """Add the ending, or else crash all nodes, so that the final reads come from the disks."""
+        self._now = self._end
+        self._end = self._length
+        if ending:
+            ending()
+            return
+        crash = self._choose_kind("kill", *POWER_FAILURES)
+        self._add(self._choose_group(), crash, -self._failover, self._failover / 4, targets="all")
 
     def _stay_quiet(self) -> None:
         """Add no fault, so that background tasks can act on what the earlier ones have left."""
