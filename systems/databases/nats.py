@@ -15,6 +15,8 @@ import hashlib
 import re
 import string
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from functools import cache
 from typing import Any
 from uuid import uuid4
 
@@ -250,6 +252,9 @@ class NatsSystem(BuiltInDatabase[NatsOptions]):
             owner = _to_node(name)
             if owner == node or name != self._server_names[owner][-1]:
                 await self._remove_server(name, cluster)
+        for owner, names in self._server_names.items():
+            for name in names if owner == node else names[:-1]:
+                await _remove_from_stream(name, cluster)
         new_name = f"{node}+{uuid4().hex[:8]}"
         self._server_names[node].append(new_name)
         setting = _format_config({"server_name": new_name})
@@ -395,7 +400,7 @@ class NatsClient:
             if await _fetch_local_stream(self._node) is None:
                 return []
             consumer = await self._obtain_local_consumer()
-        subjects = await self._pull_subjects(consumer)
+        subjects = await pull_subjects(self._node, consumer, self._timeout_s)
         return [subject for subject in subjects if subject.startswith(prefix)]
 
     async def _obtain_local_consumer(self) -> str:
@@ -427,31 +432,58 @@ class NatsClient:
             self._consumers.add(holder, consumer.name, clock() + self._timeout_s)
         raise OSError(f"no consumer was placed on {self._node.name}")
 
-    async def _pull_subjects(self, consumer: str) -> list[str]:
-        """Pull messages until the server says that none is left, and return their subjects."""
-        inbox = await self._connection.subscribe(self._connection.new_inbox())
-        request = json.encode({"batch": PULL_BATCH_SIZE, "no_wait": True})
-        subjects: list[str] = []
-        try:
-            while True:
-                if len(subjects) % PULL_BATCH_SIZE == 0:
-                    await self._connection.publish(
-                        f"$JS.API.CONSUMER.MSG.NEXT.{STREAM_NAME}.{consumer}",
-                        request,
-                        reply=inbox.subject,
-                    )
-                message = await inbox.next_msg(timeout=self._timeout_s)
-                status = (message.headers or {}).get("Status")
-                if status in ("404", "408"):  # The batch was empty, or not full.
-                    return subjects
-                if status or message.metadata.sequence.consumer != len(subjects) + 1:
-                    raise OSError(f"the delivery was interrupted after {len(subjects)} messages")
-                subjects.append(message.subject)
-        finally:
-            await inbox.unsubscribe()
-
     async def close(self) -> None:
         await self._connection.close()
+
+
+async def pull_subjects(node: NodeAddress, consumer: str, timeout_s: float) -> list[str]:
+    """Pull messages until the server says that none is left, and return their subjects.
+
+    This uses the wire protocol, because nats-py needs seconds for the messages of a long run.
+
+    Raises:
+        OSError: If a message is skipped, the connection ends, or nothing arrives for `timeout_s`.
+    """
+    inbox = f"_INBOX.{uuid4().hex}"
+    body = json.encode({"batch": PULL_BATCH_SIZE, "no_wait": True}).decode()
+    api = f"$JS.API.CONSUMER.MSG.NEXT.{STREAM_NAME}.{consumer}"
+    request = f"PUB {api} {inbox} {len(body)}\r\n{body}\r\n".encode()
+    async with asyncio.timeout(timeout_s):
+        reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
+
+    subjects: list[str] = []
+    with closing(writer), suppress(asyncio.IncompleteReadError):
+        writer.write(b'CONNECT {"verbose":false,"headers":true,"no_responders":true}\r\n')
+        writer.write(f"SUB {inbox} 1\r\n".encode() + request)
+        while True:
+            async with asyncio.timeout(timeout_s):
+                subject, reply, content = await _receive_message(reader, writer)
+            if content.startswith((b"NATS/1.0 404", b"NATS/1.0 408")):  # No full batch was left.
+                return subjects
+            # The reply subject ends with the delivery's number, a time and the remaining count.
+            if not reply or int(reply.split(".")[-3]) != len(subjects) + 1:
+                break
+            subjects.append(subject)
+            if len(subjects) % PULL_BATCH_SIZE == 0 and not writer.is_closing():
+                writer.write(request)
+    raise OSError(f"the delivery was interrupted after {len(subjects)} messages")
+
+
+async def _receive_message(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> tuple[str, str, bytes]:
+    """Return the subject, the reply subject or "", and the headers of the next message."""
+    while True:
+        line = await reader.readuntil(b"\r\n")
+        match line.decode(errors="replace").split():
+            case ["HMSG", subject, _, *reply, _, size]:
+                return subject, "".join(reply), await reader.readexactly(int(size) + 2)
+            case ["PING"] if not writer.is_closing():
+                writer.write(b"PONG\r\n")
+            case ["INFO", *_]:
+                pass
+            case _:
+                raise OSError(f"the delivery was interrupted by {line!r}")
 
 
 def _format_config(config: Mapping[str, Any]) -> str:
@@ -518,6 +550,20 @@ async def _fetch_metadata_group(cluster: ClusterContext) -> Any:
     return group
 
 
+async def _remove_from_stream(server_name: str, cluster: ClusterContext) -> None:
+    """Free a removed server's place in the stream, or raise OSError if that needs another call.
+
+    The metadata leader does this when it applies the removal. If there is no leader at that moment,
+    the place stays taken, and no new server gets a replica.
+    """
+    subject = f"$JS.API.STREAM.PEER.REMOVE.{STREAM_NAME}"
+    try:
+        await _request(cluster.addresses[cluster.contact], subject, {"peer": server_name})
+    except OSError as error:
+        if str(error) != "peer not a member":
+            raise
+
+
 async def _request(node: NodeAddress, subject: str, body: Any, password: str | None = None) -> None:
     """Send an administrative request, or raise OSError. See `_connect` for `password`."""
     connection = await _connect(node, password)
@@ -542,12 +588,12 @@ async def _fetch_local_stream(node: NodeAddress) -> dict[str, Any] | None:
 
 async def _connect(node: NodeAddress, password: str | None = None) -> Any:
     """Connect to `node`, without automatic reconnection. A password selects the system account."""
-    import nats
 
     async def ignore(error: Exception) -> None:
         """Ignore a background error. Operations raise the errors that affect them."""
 
-    return await nats.connect(
+    connection = _define_connection_class()()
+    await connection.connect(
         f"nats://{node.endpoint('client')}",
         user=SYSTEM_ACCOUNT if password else None,
         password=password,
@@ -555,3 +601,23 @@ async def _connect(node: NodeAddress, password: str | None = None) -> Any:
         connect_timeout=1,
         error_cb=ignore,
     )
+    return connection
+
+
+@cache
+def _define_connection_class() -> Any:
+    from nats.aio.client import Client
+
+    class DiscardingConnection(Client):
+        """Discards unsent data when it closes.
+
+        nats-py sends it first, even if it closes because the connection was lost. That raises an
+        error in a background task, and abandons the tasks of the subscriptions.
+        """
+
+        async def _close(self, status: int, do_cbs: bool = True) -> None:
+            self._pending = []
+            self._pending_data_size = 0
+            await super()._close(status, do_cbs)
+
+    return DiscardingConnection

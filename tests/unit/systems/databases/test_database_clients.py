@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 import socket
 import sys
+from contextlib import closing, suppress
 from importlib.util import find_spec, module_from_spec
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import uvloop
 
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import invoke
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.database_options import NatsOptions
-from weaklink.systems.databases.nats import ConsumerPool, NatsClient
+from weaklink.systems.databases.nats import ConsumerPool, NatsClient, _connect, pull_subjects
 from weaklink.systems.databases.rabbitmq import classify_error
 from weaklink.systems.databases.redis import RedisSentinelClient, definite_error_code
 
@@ -145,6 +147,67 @@ def test_forwarded_nats_read_counts_for_the_leader(
     )
     completion = asyncio.run(client.invoke(invoke("elements", key=1)))
     assert (completion.type, completion.node) == expected
+
+
+def format_nats_delivery(number: int) -> bytes:
+    return b"HMSG set.%d 1 $JS.ACK.s.c.1.9.%d.0.0 12 12\r\nNATS/1.0\r\n\r\n\r\n" % (number, number)
+
+
+def format_nats_status(code: int) -> bytes:
+    return b"HMSG inbox 1 16 16\r\nNATS/1.0 %d\r\n\r\n\r\n" % code
+
+
+@pytest.mark.parametrize(
+    ("ending", "is_complete"),
+    [
+        (format_nats_delivery(2) + format_nats_status(408), True),
+        (format_nats_delivery(3) + format_nats_status(408), False),
+        (format_nats_status(409), False),
+        (format_nats_delivery(2), False),
+        (b"-ERR 'Slow Consumer'\r\n", False),
+    ],
+)
+def test_interrupted_nats_delivery_is_not_a_read(ending: bytes, is_complete: bool) -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"INFO {}\r\n" + format_nats_delivery(1) + b"PING\r\n")
+        await reader.readuntil(b"PONG\r\n")
+        writer.write(ending)
+        writer.close()
+
+    async def pull() -> list[str]:
+        async with await asyncio.start_server(serve, "127.0.0.1") as server:
+            node = NodeAddress("n1", "127.0.0.1", {"client": server.sockets[0].getsockname()[1]})
+            return await pull_subjects(node, "consumer", timeout_s=60)
+
+    if is_complete:
+        assert asyncio.run(pull()) == ["set.1", "set.2"]
+    else:
+        with pytest.raises(OSError, match="interrupted"):
+            asyncio.run(pull())
+
+
+def test_lost_nats_connection_with_unsent_data_leaves_no_task() -> None:
+    pytest.importorskip("nats")
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b'INFO {"max_payload":1000}\r\n')
+        await reader.readuntil(b"PING\r\n")
+        writer.write(b"PONG\r\n")
+        with closing(writer), suppress(OSError):
+            await reader.read()
+
+    async def lose_connection() -> None:
+        async with await asyncio.start_server(serve, "127.0.0.1") as server:
+            node = NodeAddress("n1", "127.0.0.1", {"client": server.sockets[0].getsockname()[1]})
+            connection = await _connect(node)
+            await connection.subscribe("replies", cb=asyncio.Queue[Any]().put)
+            connection._transport._io_writer.transport.abort()
+            await connection.publish("unsent")
+            await connection.close()
+            others = asyncio.all_tasks() - {asyncio.current_task()}
+            await asyncio.wait_for(asyncio.gather(*others, return_exceptions=True), 60)
+
+    uvloop.run(lose_connection())
 
 
 def test_unconfirmed_rabbitmq_publish_is_indeterminate_unless_returned() -> None:
