@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from traceback import walk_tb
+from types import FrameType
 from typing import Any, TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.node_state import NodeId
@@ -33,24 +37,37 @@ def check_return_type(value: T, adapter: object, method: str, *allowed: type) ->
     )
 
 
-def is_library_disconnection(context: Mapping[str, Any]) -> bool:
-    """Return whether a client library's background task ended because its connection was lost.
+def find_fatal_error(context: Mapping[str, Any]) -> BaseException | None:
+    """Return the error with which an unhandled exception in the event loop must end the run.
 
-    Faults cause this, and it changes no outcome: the operations on that connection still fail or
-    time out. The same error in one of Weaklink's tasks is a bug.
+    If an installed library's own task ends because its connection was lost, this logs a warning
+    and returns None. Faults cause that, and the operations on that connection still fail or time
+    out. The same error in a task of Weaklink or of an adapter is a bug.
 
     Args:
         context: The argument of the event loop's exception handler.
     """
-    error = context.get("exception")
-    if error is None or "future" not in context:
-        return False
+    error: BaseException | None = context.get("exception")
+    if error is None:
+        return RuntimeError(f"{context['message']} {context.get('task', '')}".strip())
+    frames = [frame for frame, _ in walk_tb(error.__traceback__)]
+    is_library_task = "future" in context and bool(frames) and all(map(_is_in_library, frames))
     # uvloop raises this for a write that asyncio would ignore.
     is_closed = isinstance(error, RuntimeError) and "the handler is closed" in str(error)
-    if not (is_closed or isinstance(error, ConnectionError)):
-        return False
-    modules = [frame.f_globals.get("__name__", "") for frame, _ in walk_tb(error.__traceback__)]
-    return bool(modules) and not any(module.startswith("weaklink.") for module in modules)
+    if not (is_library_task and (is_closed or isinstance(error, ConnectionError))):
+        return error
+    task = f"{frames[0].f_globals.get('__name__')}.{frames[0].f_code.co_qualname}"
+    log_warning(f"the background task {task} lost its connection ({type(error).__name__})")
+    return None
+
+
+def _is_in_library(frame: FrameType) -> bool:
+    package = frame.f_globals.get("__name__", "").partition(".")[0]
+    if package == "uvloop" or package in sys.stdlib_module_names:
+        return True
+    directories = Path(frame.f_globals.get("__file__", "")).parts
+    is_installed = "site-packages" in directories or "dist-packages" in directories
+    return is_installed and package != "weaklink"
 
 
 class AdapterFailures:

@@ -18,7 +18,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig, InvokeCommand
 from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView
-from weaklink.harness.drivers.live.adapter_calls import is_library_disconnection
+from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
@@ -220,10 +220,8 @@ class BlockingCluster:
 
     def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Record an unhandled exception, which indicates a bug in a client's state machine."""
-        if is_library_disconnection(context):
-            return
-        error = context.get("exception") or RuntimeError(context["message"])
-        if not self._loop_error.done():
+        error = find_fatal_error(context)
+        if error is not None and not self._loop_error.done():
             self._loop_error.set_exception(error)
 
     async def _get_view(self) -> ClusterView:

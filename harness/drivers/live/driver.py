@@ -36,7 +36,7 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import ALL_ACTIONS, Action, StartNode
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.adapter_calls import is_library_disconnection
+from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
@@ -320,10 +320,8 @@ class LiveRun:
 
     def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """End the run with an unhandled exception from a client, generator or invariant check."""
-        if is_library_disconnection(context):
-            return
-        error = context.get("exception") or RuntimeError(context["message"])
-        if not self._finished.done():
+        error = find_fatal_error(context)
+        if error is not None and not self._finished.done():
             self._finished.set_exception(error)
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from weaklink.harness.drivers.live.adapter_calls import is_library_disconnection
+from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
 
 
 async def write_after_close() -> None:
@@ -38,15 +38,22 @@ async def have_bug() -> None:
         (write_after_close, "library", True),
         (lose_connection, "library", True),
         (have_bug, "library", False),
+        (lose_connection, "adapter", False),
         (write_after_close, "weaklink.harness", False),
         (lose_connection, "weaklink.harness", False),
     ],
 )
 def test_unhandled_error_of_a_task(
-    function: Callable[[], Coroutine[Any, Any, None]], module: str, is_ignored: bool
+    function: Callable[[], Coroutine[Any, Any, None]],
+    module: str,
+    is_ignored: bool,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     contexts = []
-    relocated = FunctionType(function.__code__, {**globals(), "__name__": module})
+    warnings: list[str] = []
+    monkeypatch.setattr(f"{find_fatal_error.__module__}.log_warning", warnings.append)
+    path = "/project/adapter.py" if module == "adapter" else f"/site-packages/{module}.py"
+    relocated = FunctionType(function.__code__, {**globals(), "__name__": module, "__file__": path})
 
     async def abandon_task() -> None:
         loop = asyncio.get_running_loop()
@@ -56,4 +63,10 @@ def test_unhandled_error_of_a_task(
     uvloop.run(abandon_task())
     if not contexts:  # A task reports its error when it is destroyed.
         gc.collect()
-    assert list(map(is_library_disconnection, contexts)) == [is_ignored]
+    assert [find_fatal_error(context) is None for context in contexts] == [is_ignored]
+    assert len(warnings) == int(is_ignored)
+
+
+def test_abandoned_task_is_named() -> None:
+    error = find_fatal_error({"message": "Task was destroyed", "task": "<Task read_loop>"})
+    assert "read_loop" in str(error)
