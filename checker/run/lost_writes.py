@@ -150,7 +150,9 @@ class LostWritesChecker:
             violation = _explain_missing(
                 code, count_text, status, min(elements, key=lambda element: element.acked_at)
             )
-            fields = {"count": len(elements), "acknowledged": acknowledged}
+            fields: dict[str, Any] = {"count": len(elements), "acknowledged": acknowledged}
+            if elements is not lost:  # An empty replica and one with holes have different causes.
+                fields["extent"] = "all" if len(elements) == acknowledged else "some"
             violations.append(replace(violation, fields=fields))
         if unexpected:
             causes.append(f"elements that no client had added: {_format_elements(unexpected)}")

@@ -208,7 +208,7 @@ class FindingCode(StrEnum):
     COUNTER_DECREASED = "counter-decreased"
     WRONG_FINAL_SUM = "wrong-final-sum"
     ELEMENT_LOST = "element-lost"
-    ELEMENT_MISSING_ON_NODE = "element-missing-on-node"
+    ELEMENT_MISSING_ON_NODE = "element-missing-on-node", "extent"
     ELEMENT_STALE = "element-stale"
     ELEMENT_DUPLICATED = "element-duplicated"
     ELEMENT_UNEXPECTED = "element-unexpected"

@@ -109,3 +109,10 @@ def test_duplicate_element_is_invalid_unless_allowed() -> None:
     assert result.message == "1 element is present more than once: 1"
     assert result.anomalies[0].violation_label == "1 is there twice"
     assert check_lost_writes(*lines, duplicates=True).verdict == Verdict.VALID
+
+
+def test_empty_replica_is_another_failure_than_one_with_holes() -> None:
+    intact = ("add", "ok", 1), ("add", "ok", 2), ("elements", "ok", [1, 2], "n1")
+    for elements, extent in (([], "all"), ([2], "some")):
+        result = check_lost_writes(*intact, ("elements", "ok", elements, "n2"))
+        assert result.findings[0].identity == {"extent": extent}
