@@ -22,6 +22,7 @@ from weaklink.harness.runner.checking.run_summary import (
     measure_time_use,
     summarize_verdicts,
 )
+from weaklink.harness.runner.checking.stored_files import find_file_kinds
 from weaklink.harness.runner.driving import (
     FinishedRun,
     RunStart,
@@ -63,6 +64,11 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         check_results = _check_history(run, options, start)
         result = build_run_result(run, check_results, options, start)
         result = replace(result, time_use=measure_time_use(run, start, driven_s))
+        if saver.directory:
+            kinds = find_file_kinds(
+                plan, test.driver_config.system, run.history, saver.directory.path
+            )
+            result = replace(result, file_kinds=kinds)
         result = saver.open_after_run(run, result)
 
         # 4. If a simulated run failed, find out whether its seed reproduces the failure.

@@ -11,7 +11,6 @@ from weaklink.harness.analysis.event_coverage import AimedFault, NodeMoment
 
 # Within the results directory. It has a directory for each system, with a file for each campaign.
 EVENTS_DIRECTORY = Path("sessions", "events")
-STORES = "stores"  # "stores GLOB" is not a trigger. It names files that can be damaged.
 
 
 class EventCause(Struct, frozen=True, order=True):

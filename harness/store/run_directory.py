@@ -290,6 +290,7 @@ def serialize_result(result: RunResult) -> dict[str, Any]:
         "sections",
         "fault_overlaps",
         "recovery_times",
+        "file_kinds",
     ):
         del fields[name]
     return {"format_version": FORMAT_VERSION, **fields}

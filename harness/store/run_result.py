@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.event_coverage import AimedFault
 from weaklink.harness.analysis.fault_overlaps import FaultPair
+from weaklink.harness.analysis.file_kinds import FileKinds
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
@@ -152,6 +153,7 @@ class RunResult(Struct, frozen=True):
         error: The error that prevented the run from finishing, if any.
         stop_reason: Why the run was stopped early, or None.
         fault_overlaps: The pairs of kinds of fault that were active at the same time.
+        file_kinds: The kinds of file that a live run stored and damaged. They are not saved.
         recovery_times: How long the failovers and restarts of a live run took. It is not saved.
         trigger_hits: The event, role and fault of each triggered injection. They are not saved.
         learned_events: What `fuzz` learns from a live run. It is not saved.
@@ -195,6 +197,7 @@ class RunResult(Struct, frozen=True):
     accepted_reason: str = ""
     cell: Mapping[str, str] = {}
     time_use: TimeUse | None = None
+    file_kinds: FileKinds = FileKinds()
     recovery_times: RecoveryTimes = RecoveryTimes()
     learned_events: LearnedEvents | None = None
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Mapping, Sequence
-from fnmatch import fnmatchcase
 from random import Random
 
 from msgspec import Struct
@@ -17,12 +16,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.event_coverage import CRASHES, STARTING, AimedFault, NodeMoment
 from weaklink.harness.base.durations import MS, parse_duration, serialize_duration
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE, TRIGGER_NODE
-from weaklink.harness.injection.file_operations import CREATES, RENAMES
+from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.injection.triggers import HOLDING_VERBS, PROGRAM_VERBS, trigger_verb
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.store.learned_events import NO_CAUSE, STORES, EventCause, LearnedEvents
+from weaklink.harness.store.learned_events import NO_CAUSE, EventCause, LearnedEvents
 
 AIMS_PER_EPISODE = 3
 # The exact moment matters most for a crash, and only a file event is exact. Each gets more turns.
@@ -73,7 +70,7 @@ class AimChooser:
 
     def choose_episode(self) -> AimedEpisode | None:
         """Return faults at the least-tried event and at others with its cause, if any is known."""
-        moments = [moment for moment in self._moments if trigger_verb(moment.event)]
+        moments = self._moments
         if not moments:
             return None
         first = self._choose_aim(moments)
@@ -105,32 +102,6 @@ class AimChooser:
             and trigger_verb(moment.event) in HOLDING_VERBS
         ]
         return self._choose_aim(moments, crashes) if moments and crashes else None
-
-    def choose_damage(self, service: str, limit: FaultLimit) -> tuple[str, str]:
-        """Return the least-tried `files` and `mode` for `corrupt-file`, within its limit."""
-        globs = [
-            moment.event.partition(" ")[2]
-            for moment in self._moments
-            if moment.service == service and not trigger_verb(moment.event)
-        ]
-        if limit.files:
-            globs = [glob for declared in limit.files for glob in _narrow_glob(declared, globs)]
-        moments = [NodeMoment(f"{STORES} {glob}", service=service) for glob in globs or ["*"]]
-        modes = limit.modes or ("bitflip", "truncate")
-        aim = self._choose_aim(moments, [f"{CORRUPT_FILE} {mode}" for mode in modes])
-        return aim.moment.event.partition(" ")[2], aim.fault.partition(" ")[2]
-
-    def choose_creator(self, service: str, glob: str) -> EventCause:
-        """Return a fault that makes a node create files of this kind, or NO_CAUSE."""
-        events = (f"{CREATES} {glob}", f"{RENAMES} {glob}")
-        moments = [
-            moment
-            for moment in self._moments
-            if moment.service == service and moment.event in events
-        ]
-        if not moments:
-            return NO_CAUSE
-        return self._choose_cause(max(moments, key=self._get_best_likelihood))
 
     def _choose_aim(self, moments: Sequence[NodeMoment], faults: Sequence[str] = ()) -> AimedFault:
         rng = self._rng
@@ -193,13 +164,6 @@ def _count_parts(counts: Mapping[AimedFault, int]) -> Counter[Hashable]:
         for part in _list_parts(aim):
             totals[part] += count
     return totals
-
-
-def _narrow_glob(declared: str, globs: Collection[str]) -> list[str]:
-    """Return the `globs` that match only files which `declared` does, or else `declared` itself."""
-    if set(declared) & set("?["):  # These would mistake a `*` for one character.
-        return [declared]
-    return [glob for glob in globs if fnmatchcase(glob, declared)] or [declared]
 
 
 def is_aimed(fault: ComponentSpec) -> bool:

@@ -1,6 +1,6 @@
-"""Generalize a log line or a file's path to a pattern that also matches in other runs.
+"""Generalize a log line to a pattern that also matches in other runs.
 
-Both keep ordinary words, and mask everything else. A pattern depends on one line or path only, so
+A pattern keeps ordinary words, and masks everything else. It depends on one line only, so
 all workers and nights agree on it without sharing any state.
 """
 
@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
+from weaklink.harness.analysis.file_kinds import is_ordinary_word, is_simple_glob
 from weaklink.harness.injection.triggers import HOLDING_VERBS, LOGS
-from weaklink.harness.store.learned_events import STORES
 
 MAX_LINE_LENGTH = 400  # The rest of a line is ignored.
 MAX_PHRASES = 3
@@ -28,12 +28,8 @@ _VALUES = re.compile(
     re.VERBOSE,
 )
 _TOKEN = re.compile(r"[^\s|]+")
-# Lowercase, uppercase or camel case. A random name is rarely any of these.
-_WORD = re.compile(r"[A-Z]{1,12}|[A-Z]?[a-z]{1,20}(?:[A-Z][a-z]{2,20}){0,4}")
-_HEXADECIMAL = re.compile(r"[a-f]{4}|[a-f]{6,}", re.IGNORECASE)
 _PHRASE = r"[A-Za-z][A-Za-z ,:'_-]*"
 _LOG_PATTERN = re.compile(rf"{_PHRASE}(?:\.\*{_PHRASE}){{0,{MAX_PHRASES - 1}}}")
-_FILE_GLOB = re.compile(r"(?!\.*/)(?:[A-Za-z*/._-]|\$(?=[A-Za-z]))+")
 
 
 def generalize_log_line(line: str, names: Collection[str] = ()) -> str:
@@ -61,7 +57,7 @@ def generalize_log_line(line: str, names: Collection[str] = ()) -> str:
             parts.append(" ".join(words[:remaining]).rstrip(",:"))
         remaining -= len(words)
     pattern = ".*".join(parts)
-    return pattern if _has_form(pattern, _LOG_PATTERN) else ""
+    return pattern if _is_simple_pattern(pattern) else ""
 
 
 def _split_into_phrases(message: str, names: Collection[str]) -> list[list[str]]:
@@ -71,7 +67,7 @@ def _split_into_phrases(message: str, names: Collection[str]) -> list[list[str]]
     for token in _TOKEN.finditer(message):
         text = token[0].rstrip(".;!")
         word = text.rstrip(",:")
-        if word in names or not all(map(_is_word, re.split("['_-]", word))):
+        if word in names or not all(map(is_ordinary_word, re.split("['_-]", word))):
             continue
         if not phrases or message[end : token.start()] != " ":
             phrases.append([])
@@ -80,40 +76,13 @@ def _split_into_phrases(message: str, names: Collection[str]) -> list[list[str]]
     return phrases
 
 
-def _is_word(text: str) -> bool:
-    return bool(_WORD.fullmatch(text)) and not _HEXADECIMAL.fullmatch(text)
-
-
-def generalize_path(path: str, names: Collection[str] = ()) -> str:
-    """Return a glob for the kind of file at `path`, or "" if there is none. It omits `names`.
-
-    >>> generalize_path("member/snap/0000000000000002-00000000000003e9.snap")
-    'member/snap/*.snap'
-    """
-
-    def mask(match: re.Match[str]) -> str:
-        word = match[0].removeprefix("$")
-        if word in names:
-            return "*"
-        if _is_word(word):
-            return match[0]
-        stem = word.rstrip("0123456789")
-        if stem.islower() and _is_word(stem) and len(stem.strip("abcdef")) > 2:
-            return match[0].rstrip("0123456789") + "*"
-        return "*"
-
-    glob = re.sub(r"(?:\$\{\w+\}|[^/._-])+", mask, path)
-    glob = re.sub(r"\*(?:[._-]+\*)+", "*", glob)
-    return glob if _has_form(glob, _FILE_GLOB) else ""
-
-
 def is_learnable_event(event: str) -> bool:
     """Return whether `event` is a verb and a pattern of the simple form that this module makes."""
     verb, _, pattern = event.partition(" ")
     if verb == LOGS:
-        return _has_form(pattern, _LOG_PATTERN)
-    return verb in (*HOLDING_VERBS, STORES) and _has_form(pattern, _FILE_GLOB)
+        return _is_simple_pattern(pattern)
+    return verb in HOLDING_VERBS and is_simple_glob(pattern)
 
 
-def _has_form(pattern: str, form: re.Pattern[str]) -> bool:
-    return len(pattern) <= MAX_PATTERN_LENGTH and bool(form.fullmatch(pattern))
+def _is_simple_pattern(pattern: str) -> bool:
+    return len(pattern) <= MAX_PATTERN_LENGTH and bool(_LOG_PATTERN.fullmatch(pattern))

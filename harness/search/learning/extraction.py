@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import cache, partial
 from itertools import groupby, islice
 from pathlib import Path
@@ -16,14 +14,14 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.event_coverage import STARTING, AimedFault, NodeMoment
 from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
+from weaklink.harness.analysis.file_kinds import generalize_path
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.nemesis import CORRUPT_FILE, ROLE_TARGETS
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.file_operations import DELETES, SYNCS
+from weaklink.harness.injection.file_operations import SYNCS
 from weaklink.harness.injection.triggers import LOGS, parse_triggers, trigger_verb
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
@@ -31,9 +29,9 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.checking.trigger_hits import InjectedFaults, label_fault
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.learning.aiming import is_aimed
-from weaklink.harness.search.learning.event_names import generalize_log_line, generalize_path
+from weaklink.harness.search.learning.event_names import generalize_log_line
 from weaklink.harness.store.file_events import read_file_events
-from weaklink.harness.store.learned_events import NO_CAUSE, STORES, EventCause, LearnedEvents
+from weaklink.harness.store.learned_events import NO_CAUSE, EventCause, LearnedEvents
 from weaklink.harness.store.node_logs import read_all_logs
 from weaklink.nemesis.target import split_service
 
@@ -44,7 +42,6 @@ STEADY_SHARE = 0.5  # An event that occurs in this share of a run's seconds need
 MAX_SYNC_SERIES = 8  # More kinds of file in a row are a pass over the whole directory.
 MAX_LOG_LINES = 50_000
 MAX_LOG_EVENTS = 1000
-MAX_FILES_PER_NODE = 5000
 _ZERO_DIGITS = str.maketrans("123456789", "0" * 9)
 
 
@@ -89,7 +86,7 @@ def extract_events(plan: Plan, history: History, run_dir: Path) -> LearnedEvents
     faults = InjectedFaults(plan, history, find_fault_intervals(history), system)
     learned = LearnedEvents()
 
-    # What follows damage to a file cannot be provoked, because only the end of a run has damage.
+    # What follows damage to a file cannot be provoked, because aimed runs damage none.
     damage_times = [fault.onset for fault, label in faults.intervals if label == CORRUPT_FILE]
     end = min(plan.time_limit, history.end_time, *damage_times)
     lines = _drop_repetitions(_read_log_events(run_dir, nodes, end))
@@ -104,15 +101,10 @@ def extract_events(plan: Plan, history: History, run_dir: Path) -> LearnedEvents
         if BOOT_TIME < call.time < end and (glob := generalize_path(redact(call.path), nodes))
     )
     _count_sightings(learned, [*lines, *shorten_sync_series(calls)], faults, end)
-    for node in nodes:
-        for glob in _find_file_kinds(run_dir, node, nodes, calls):
-            moment = NodeMoment(f"{STORES} {glob}", service=faults.roles.get_service(node))
-            learned.sightings[moment, NO_CAUSE] = 1
 
     hits = faults.find_hits()
     learned.hits.update(hits)
     learned.misses.update(set(_list_aims(faults, system)) - hits)
-    _count_damage(learned, faults)
     return learned
 
 
@@ -237,28 +229,6 @@ def _describe_target(fault: FaultInterval, faults: InjectedFaults) -> str:
     return next((role for role in ROLE_TARGETS if role in roles), "one")
 
 
-def _find_file_kinds(
-    run_dir: Path, node: NodeId, nodes: Collection[NodeId], calls: Sequence[EventOccurrence]
-) -> set[str]:
-    """Return globs for a node's files. If they are on another host, its `calls` have to do."""
-    paths = islice(_list_data_files(run_dir / node), MAX_FILES_PER_NODE)
-    globs = {generalize_path(path, nodes) for path in paths}
-    if not globs:
-        events = [call.event.partition(" ") for call in calls if call.node == node]
-        globs = {glob for verb, _, glob in events if verb != DELETES}
-    return globs - {"", "."}
-
-
-def _list_data_files(node_dir: Path) -> Iterator[str]:
-    for name in DISK_DIRECTORIES:
-        for parent, _, files in os.walk(node_dir / name):
-            for file in files:
-                path = Path(parent, file)
-                with suppress(OSError):
-                    if path.lstat().st_size:
-                        yield str(path.relative_to(node_dir / name))
-
-
 def _list_aims(faults: InjectedFaults, system: System) -> Iterator[AimedFault]:
     """Yield what the plan's faults were aimed at. A starting node is selected by its name."""
     for entry in filter(is_aimed, faults.entries.values()):
@@ -270,15 +240,3 @@ def _list_aims(faults: InjectedFaults, system: System) -> Iterator[AimedFault]:
         else:
             moment = NodeMoment(event, role if role in ROLE_TARGETS else "", service)
         yield AimedFault(moment, label_fault(entry))
-
-
-def _count_damage(learned: LearnedEvents, faults: InjectedFaults) -> None:
-    """Count the kinds of file that were damaged, or absent. A node that was down shows neither."""
-    for request, report in faults.list_applied():
-        entry = faults.entries[request["package"]]
-        options = entry.options
-        if entry.name == CORRUPT_FILE and options.keys() >= {"files", "mode", "targets"}:
-            service = faults.roles.get_service(str(options["targets"]))
-            moment = NodeMoment(f"{STORES} {options['files']}", service=service)
-            counts = learned.hits if "damaged" in report.get("evidence", {}) else learned.misses
-            counts[AimedFault(moment, f"{CORRUPT_FILE} {options['mode']}")] += 1

@@ -42,8 +42,14 @@ from weaklink.harness.search.random_plans.busy_sessions import (
 )
 from weaklink.harness.search.random_plans.cluster_config import (
     ensure_lock_contention,
+    list_cluster_sizes,
     randomize_config,
     try_changes,
+)
+from weaklink.harness.search.random_plans.damage_schedule import (
+    DamageSchedule,
+    can_damage_files,
+    is_damage_turn,
 )
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
@@ -195,6 +201,9 @@ def generate_plan(
     driver = current.driver
 
     strategy = FuzzStrategy.KEEP_BASE if is_plain else _choose_strategy(base, current, turn, rng)
+    may_damage = is_live_cluster and strategy is not FuzzStrategy.KEEP_BASE
+    if may_damage and is_damage_turn(current.system, experience.file_kinds, seed):
+        return _generate_damage_plan(current, plans, experience, run_length, rng)
     if strategy is FuzzStrategy.BUSY_SESSIONS:
         sim_options = {**RESEED_OPTIONS, "max_events": LONG_RUN_MAX_EVENTS, **plan.driver_options}
         return make_sessions_busy(current.with_changes(driver_options=sim_options), rng).plan
@@ -223,7 +232,7 @@ def generate_plan(
         keep_probability = 1 if keeps_faults else 0
     current = _keep_base_faults(current, base, keep_probability, rng)
     if is_live_cluster:
-        return _add_live_faults(current, base, strategy, experience, turn, rng, run_length.longest)
+        return _add_live_faults(current, base, strategy, experience, turn, rng)
     sources = plans if driver is DriverKind.SIM else [base]
     create_sampler = samplers.get(base.name, FaultSampler)
     sampler = create_sampler(current, sources, rng)
@@ -324,6 +333,23 @@ def _keep_base_faults(
     return _add_valid_faults(current, kept)
 
 
+def _generate_damage_plan(
+    base: ResolvedPlan,
+    plans: Sequence[Plan],
+    experience: Experience,
+    run_length: LiveRunLength,
+    rng: Random,
+) -> Plan:
+    """Return a plan that damages files. The largest cluster can try the most kinds at once."""
+    current = randomize_config(base, plans, rng, maximize_observation=False)
+    current = try_changes(current, nodes=max(list_cluster_sizes(base), default=base.plan.nodes))
+    if not can_damage_files(current.system):
+        current = base
+    schedule = DamageSchedule(current.system, experience, run_length, rng)
+    current = current.with_changes(time_limit=schedule.time_limit)
+    return _add_valid_faults(current, schedule.list_faults()).plan
+
+
 def _add_live_faults(
     current: ResolvedPlan,
     base: Plan,
@@ -331,18 +357,16 @@ def _add_live_faults(
     experience: Experience,
     turn: int,
     rng: Random,
-    max_time_limit: Nanos,
 ) -> Plan:
     if strategy is FuzzStrategy.HIGH_LOAD:
         current = raise_load(current)
-    schedule = AimedSchedule(current, base.nemesis, experience, turn, rng, max_time_limit)
+    schedule = AimedSchedule(current, base.nemesis, experience, turn, rng)
     if strategy is FuzzStrategy.AIMED:
         faults = schedule.sample_aimed_run()
     elif strategy in FAILOVER_STRATEGIES:
         faults = schedule.sample_run(FAILOVER_STRATEGIES[strategy])
     else:
         faults = schedule.sample_few_faults()
-    current = current.with_changes(time_limit=schedule.time_limit)
     return _add_valid_faults(current, faults).plan
 
 

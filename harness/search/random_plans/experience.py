@@ -7,6 +7,7 @@ from statistics import median_low
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.file_kinds import FileKinds
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.store.learned_events import LearnedEvents
@@ -22,13 +23,17 @@ class Experience(Struct, frozen=True, kw_only=True):
 
     Attributes:
         recovery_times: The latest failovers and restarts.
-        events: The system's events and kinds of files, also from earlier campaigns.
+        events: The system's events, also from earlier campaigns.
         overheads_s: The time that each of the latest runs spent outside its workload.
+        file_kinds: The kinds of file that the nodes store, and the damage that they have had.
+        applied_faults: The declared names of the faults that have taken effect.
     """
 
     recovery_times: RecoveryTimes = RecoveryTimes()
     events: LearnedEvents = field(default_factory=LearnedEvents)
     overheads_s: tuple[float, ...] = ()
+    file_kinds: FileKinds = FileKinds()
+    applied_faults: frozenset[str] = frozenset()
 
     def with_run(self, result: RunResult) -> Experience:
         """Return this experience, extended by what one more live run showed."""
@@ -41,7 +46,13 @@ class Experience(Struct, frozen=True, kw_only=True):
         overheads_s = self.overheads_s
         if used := result.time_use:
             overheads_s += (used.total_s - used.faults_s - used.fault_free_s,)
-        return replace(self, recovery_times=recovery_times, overheads_s=overheads_s[-MAX_SAMPLES:])
+        return replace(
+            self,
+            recovery_times=recovery_times,
+            overheads_s=overheads_s[-MAX_SAMPLES:],
+            file_kinds=self.file_kinds.merge(result.file_kinds),
+            applied_faults=self.applied_faults | {name for name, _ in result.fault_overlaps},
+        )
 
     @property
     def failover_time(self) -> Nanos | None:

@@ -5,7 +5,7 @@ A live search has time for a few dozen runs, so each must try many things. A run
 1. One of the strategies of `FollowUpSampler`, as in a simulation.
 2. Episodes of what happens to a database in production, with a rest after each. The rests let the
    cluster serve, which the checks need for a verdict.
-3. An ending whose effects last: damaged files, one long fault, or a quiet period.
+3. An ending whose effects last: one long fault, or a quiet period.
 
 All times are in milliseconds, and most are multiples of the measured failover time.
 """
@@ -17,9 +17,7 @@ from itertools import cycle, islice
 from random import Random
 from typing import Any
 
-from msgspec.structs import replace
-
-from weaklink.harness.base.durations import MS, SECOND, Nanos, parse_duration
+from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.contracts.nemesis import (
@@ -28,7 +26,6 @@ from weaklink.harness.contracts.nemesis import (
     ROLE_TARGETS,
     get_declared_name,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -45,27 +42,22 @@ from weaklink.harness.search.random_plans.live_targets import (
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.harness.search.random_plans.run_size import choose_live_failover
 from weaklink.harness.search.random_plans.tolerated_faults import (
-    DISK_LOSSES,
     RECONFIGURATIONS,
     find_tolerated_faults,
     list_leading_roles,
     list_maintenance_tasks,
     sample_declared_fault,
 )
-from weaklink.harness.store.learned_events import NO_CAUSE
 
 STRATEGY_SHARE = 0.4  # Of the run's time, like the next one.
 ENDING_SHARE = 0.25
 MIN_FAILOVERS_PER_RUN = 12  # A shorter run gets faster faults.
 FAILOVERS_PER_BRIEF_FAULT = 8
 MIN_RESTARTS_MEASURED = 3
+MAX_RUNS_WITHOUT_FAILOVER = 8  # Some systems never replace their leader.
 MAX_MEASURED_OUTAGE = 12_000  # A slower failover would not slow the pace any further.
 FEATURED_FAULTS = 3  # Per run.
-# How long a damaged node stays up. Background tasks commonly run every 30 or 60 s.
-UPTIMES_AFTER_DAMAGE = (0, 35_000, 65_000, 65_000)
 POWER_FAILURES = ("lose-unsynced", "torn-write")
-# A program returns from each of these with an empty disk.
-_ERASING_FAULTS = frozenset({"membership", "replace", *DISK_LOSSES})
 INSTANT_FAULTS = (MAINTENANCE, "transfer")
 
 Strategy = Callable[[FollowUpSampler], list[ComponentSpec]]
@@ -80,10 +72,6 @@ class LiveSchedule:
         experience: What earlier runs showed.
         turn: A number that increases by one in each run of the base plan.
         rng: The source of all other choices.
-        max_time_limit: Up to this time limit, in nanoseconds, an ending may extend the run.
-
-    Attributes:
-        time_limit: The time limit that the sampled faults need, in nanoseconds.
     """
 
     def __init__(
@@ -93,10 +81,7 @@ class LiveSchedule:
         experience: Experience,
         turn: int,
         rng: Random,
-        max_time_limit: Nanos = 0,
     ) -> None:
-        self.time_limit = resolved.plan.time_limit
-        self._max_length = max(self.time_limit, max_time_limit) / MS
         system = resolved.system
         self._resolved = resolved
         self._system = system
@@ -111,7 +96,7 @@ class LiveSchedule:
         self._groups = list_replica_groups(system, rng)
         self._reconfigurations = [fault for fault in base_faults if fault.name in RECONFIGURATIONS]
         self._tolerated = dict(find_tolerated_faults(system, self._reconfigurations))
-        self._damage_limit = self._tolerated.pop(CORRUPT_FILE, None)  # Only the ending uses it.
+        self._tolerated.pop(CORRUPT_FILE, None)  # It has runs of its own.
         self._faults: list[ComponentSpec] = []
         self._now = 0.0  # The start of the current episode.
         self._end = self._length  # When the current part of the run ends.
@@ -150,10 +135,6 @@ class LiveSchedule:
 
     def _choose_ending(self) -> Callable[[], None] | None:
         has_minority = any(len(group.nodes) >= MIN_SIZE_WITH_MINORITY for group in self._groups)
-        if self._damage_limit and has_minority and rotate((True, False), self._turn, "damage"):
-            for name in _ERASING_FAULTS:  # They would destroy a second copy of the data.
-                self._tolerated.pop(name, None)
-            return self._damage_files
         endings = [None, None, None, self._stay_quiet]
         if has_minority:
             endings.append(self._add_lasting_fault)
@@ -207,8 +188,9 @@ class LiveSchedule:
                 scenarios.append(self._fail_over_with_disk_backlog)
         self._rng.shuffle(scenarios)
 
-        if len(self._experience.recovery_times.restarts) < MIN_RESTARTS_MEASURED:
+        if self._needs_measurement():
             self._now += self._measure_failover(self._choose_group()) + self._failover
+        self._now += self._try_unapplied_fault(self._choose_group())
         self._add_featured_faults()
         for scenario in cycle(scenarios):
             if self._now + self._failover > self._end:
@@ -227,10 +209,27 @@ class LiveSchedule:
             offset = slot * (index + self._rng.random())
             self._add(group, fault.name, offset, self._sample_failovers(0.5, 3), **fault.options)
 
+    def _try_unapplied_fault(self, group: ReplicaGroup) -> float:
+        """Inject a fault that has never taken effect, alone, as it may need a healthy cluster."""
+        names = sorted(self._tolerated.keys() - self._experience.applied_faults)
+        if not names:
+            return 0
+        fault = self._sample_declared(self._rng.choice(names), group)
+        self._add(group, fault.name, 0, self._failover, **{**fault.options, "targets": "one"})
+        return 3 * self._failover
+
+    def _needs_measurement(self) -> bool:
+        times = self._experience.recovery_times
+        if len(times.restarts) < MIN_RESTARTS_MEASURED:
+            return True
+        if times.failovers or not list_leading_roles(self._system):
+            return False
+        return len(self._experience.overheads_s) < MAX_RUNS_WITHOUT_FAILOVER
+
     def _measure_failover(self, group: ReplicaGroup) -> float:
         """Take the leader away for a long time, with no other fault."""
         outage = (
-            min(self._length / 8, MAX_MEASURED_OUTAGE)
+            min(self._length / 4, MAX_MEASURED_OUTAGE)
             if len(group.nodes) > 1
             else self._failover / 4
         )
@@ -334,93 +333,6 @@ class LiveSchedule:
         group = self._choose_group(MIN_SIZE_WITH_MINORITY)
         for fault in self._create_sampler(self._now).sample_lasting_fault():
             self._append(group, fault)
-
-    def _damage_files(self) -> None:
-        """Damage files on a minority, leave it running, and then give it a chance to lead."""
-        rng = self._rng
-        assert self._damage_limit is not None
-        chooser = self._create_chooser()
-        self._tolerated[CORRUPT_FILE] = self._damage_limit
-        group = self._choose_group(MIN_SIZE_WITH_MINORITY)
-        # Damage that makes a node refuse to start, or start over, hides any other on that node.
-        others = [node for node in group.nodes if node != group.victim]
-        victims = [group.victim, *rng.sample(others, len(others) // 2 - 1)]
-        damages = self._sample_damages(group, victims, chooser)
-        faults = [*self._prepare_for_damage(group, damages, chooser), *damages]
-
-        steps = len(faults) + 2
-        step = min(1.5 * self._failover, (self._max_length - self._now) / steps)
-        wanted_end = self._now + steps * step + rng.choice(UPTIMES_AFTER_DAMAGE)
-        self._end = min(self._max_length, max(self._end, round(wanted_end, -3)))
-        self.time_limit = round(self._end * MS)
-        for fault in faults:
-            is_damage = fault.name == CORRUPT_FILE
-            victim = fault.options["targets"] if is_damage else group.victim
-            duration = step if fault.name in ("partition", "pause") else step / 10
-            self._add(replace(group, victim=victim), fault.name, 0, duration, **fault.options)
-            self._now += step
-
-        self._disturb_intact_nodes(group, victims)
-        self._now = self._end - 1.5 * step
-        if "transfer" in self._tolerated and rng.random() < 0.5:
-            self._add(group, "transfer", 0, 0, targets=rng.choice(victims))
-        else:
-            self._add(group, "kill", 0, step / 10, targets=rng.choice((self._leader, "all")))
-
-    def _sample_damages(
-        self, group: ReplicaGroup, victims: Sequence[NodeId], chooser: AimChooser
-    ) -> list[ComponentSpec]:
-        """Return damage to the least-tried kinds of file, and usually to the bulk of the data."""
-        rng = self._rng
-        limit = self._damage_limit
-        assert limit is not None
-        count = len(victims) + rng.randint(0, 1)
-        kinds = [chooser.choose_damage(group.service, limit) for _ in range(count)]
-        if rng.random() < 0.85:  # Like bit rot, the fault hits each matching byte equally often.
-            kinds.insert(0, (rng.choice(limit.files or ("*",)), kinds[0][1]))
-
-        damages = []
-        for node, (files, mode) in zip(cycle(victims), kinds):
-            options: dict[str, Any] = {"targets": node, "files": files, "mode": mode}
-            if mode == "bitflip":
-                options["bits"] = rng.choice((1, 10, 100))
-            damages.append(ComponentSpec(CORRUPT_FILE, options))
-        return damages
-
-    def _prepare_for_damage(
-        self, group: ReplicaGroup, damages: Sequence[ComponentSpec], chooser: AimChooser
-    ) -> list[ComponentSpec]:
-        """Return faults that create the files, and keep recovery from rewriting them from a log."""
-        has_checkpoint = self._rng.random() < 0.8
-        causes = set()
-        for damage in damages:
-            node = damage.options["targets"]
-            creator = chooser.choose_creator(group.service, damage.options["files"])
-            if creator != NO_CAUSE:
-                causes.add((creator.fault, node))
-            if has_checkpoint:
-                causes.add(("restart", node))
-
-        faults = []
-        for label, node in sorted(causes):
-            fault = self._sample_labeled(label, group)
-            faults.append(ComponentSpec(fault.name, {**fault.options, "targets": node}))
-        if has_checkpoint:  # Writes under a new leader then follow the checkpoint.
-            for _ in range(2):  # The first attempt may come before the restart has finished.
-                kind = self._choose_kind("transfer", "partition")
-                targets = "follower" if kind == "transfer" else self._leader
-                faults.append(ComponentSpec(kind, {"targets": targets}))
-        return faults
-
-    def _disturb_intact_nodes(self, group: ReplicaGroup, victims: Sequence[NodeId]) -> None:
-        """Fill the ending with brief faults that restart no node, and so reset no timers."""
-        intact = [node for node in group.nodes if node not in victims]
-        period = FAILOVERS_PER_BRIEF_FAULT * self._failover
-        while self._now + period < self._end:
-            kind = self._choose_kind("partition", "pause", "transfer")
-            node = self._rng.choice(victims if kind == "transfer" else intact)
-            self._add(group, kind, period / 3, self._sample_failovers(1, 2), targets=node)
-            self._now += period
 
     # Building blocks.
 

@@ -33,8 +33,7 @@ class ReplicaGroup(Struct, frozen=True):
         service: The name of the service, or "".
         nodes: Its nodes.
         victim: The one node that gets all faults that only a minority may have. However they
-            overlap, and however long their damage lasts, they then stay within that limit. Damage
-            to files also hits the rest of a minority that includes this node.
+            overlap, and however long their damage lasts, they then stay within that limit.
     """
 
     service: str

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.analysis.event_coverage import STARTING, AimedFault, NodeMoment
+from weaklink.harness.analysis.file_kinds import generalize_path
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, WATCH, Op
 from weaklink.harness.injection.triggers import TriggerSet
@@ -29,7 +29,7 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.event_tracker import EventTracker
 from weaklink.harness.search.learning import memory
 from weaklink.harness.search.learning.aiming import AimChooser, is_aimed, randomize_timing
-from weaklink.harness.search.learning.event_names import generalize_log_line, generalize_path
+from weaklink.harness.search.learning.event_names import generalize_log_line
 from weaklink.harness.search.learning.extraction import (
     EventCollector,
     EventOccurrence,
@@ -120,8 +120,7 @@ def extract_from_killed_leader(run_dir: Path, **report: Any) -> LearnedEvents:
         Op(4, 9 * SECOND, NEMESIS, INFO, "start", {**done, "state": "healed"}),
         Op(5, 45 * SECOND, WATCH, INFO, "role", ["follower", 2], node="n1"),
     ]
-    (run_dir / "n1/data").mkdir(parents=True)
-    (run_dir / "n1/data/7.snap").write_text("data")
+    (run_dir / "n1").mkdir(parents=True)
     log = "first boot\nreplaying the log\nreplayed all entries\nshutting down\n"
     (run_dir / "n1/node.log").write_text(log)
     times = [[1, 0], [3, 10 * SECOND], [4, 45 * SECOND]]
@@ -133,7 +132,7 @@ def extract_from_killed_leader(run_dir: Path, **report: Any) -> LearnedEvents:
 
 def test_run_yields_its_reachable_moments_with_roles_and_causes(tmp_path: Path) -> None:
     events = extract_from_killed_leader(tmp_path)
-    assert events.list_moments() == [REPLAY, NodeMoment("stores *.snap"), SYNC]
+    assert events.list_moments() == [REPLAY, SYNC]
     assert events.sightings.keys() >= {(REPLAY, KILL_LEADER), (SYNC, NO_CAUSE)}
     assert events.hits == {AimedFault(SYNC, "kill"): 1}
     assert not events.misses
@@ -161,15 +160,6 @@ def test_search_covers_all_combinations_despite_an_event_that_never_fires() -> N
             counts[aim] += 1
         assert len(events.hits) == min(9, events.hits.total())
     assert 3 <= events.misses.total() <= 9
-
-
-def test_damage_rotates_over_the_kinds_of_files_within_the_limit() -> None:
-    globs = ("wal/*.log", "index/*.log", "db")
-    events = make_events(*(NodeMoment(f"stores {glob}") for glob in globs))
-    chooser = AimChooser(events, {"": ["kill"]}, Random(0))
-    limit = FaultLimit(files=("*.log", "*.snap"), modes=("bitflip",))
-    chosen = {chooser.choose_damage("", limit) for _ in range(3)}
-    assert chosen == {(glob, "bitflip") for glob in ("wal/*.log", "index/*.log", "*.snap")}
 
 
 @pytest.mark.parametrize("seed", range(3))

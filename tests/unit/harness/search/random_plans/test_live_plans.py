@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
-from random import Random
 from statistics import median
 from typing import Any
 
 import pytest
 
 import weaklink
+from weaklink.harness.analysis.file_kinds import FileDamage, FileKinds, StoredFiles
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
@@ -24,7 +24,6 @@ from weaklink.harness.runner.executors.execution import as_run_result
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
-from weaklink.harness.search.random_plans.live_schedule import LiveSchedule
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
 from weaklink.harness.store.run_result import RunResult
 
@@ -118,29 +117,40 @@ def test_limited_faults_all_hit_one_node() -> None:
 
 
 @pytest.mark.slow
-def test_whole_minority_is_damaged_and_then_stays_up() -> None:
-    base = ResolvedPlan(
-        load_plan(
-            {"system": "nats", "workload": "set", "nodes": 5, "driver": "live", "time_limit": "60s"}
-        )
-    )
-    uptimes = []
-    for turn in range(16):
-        schedule = LiveSchedule(base, (), Experience(), turn, Random(turn), 150 * SECOND)
-        faults = schedule.sample_run(lambda sampler: [])
-        damages = [fault.options for fault in faults if fault.name == "corrupt-file"]
+def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
+    base = load_plan({"system": "nats", "workload": "set", "driver": "live"})
+    numbered = {f"{name}/*.log" for name in "abcd"}
+    globs = numbered | set("efghijklmnop")
+    kinds = FileKinds(frozenset(StoredFiles("", glob) for glob in globs))
+    damage_seeds = []
+    for seed in range(18):
+        plan = generate_plan([base], seed, experience=Experience(file_kinds=kinds))
+        damages = [fault.options for fault in plan.nemesis if fault.name == "corrupt-file"]
         if not damages:
-            assert schedule.time_limit == base.plan.time_limit
             continue
-        assert len({damage["targets"] for damage in damages}) == 2
-        damaged_at = parse_duration(damages[-1]["at"])
-        *harmless, last = (
-            fault for fault in faults if parse_duration(fault.options["at"]) > damaged_at
-        )
-        assert {fault.name for fault in harmless} <= {"partition", "pause", "transfer"}
-        assert parse_duration(last.options["at"]) < schedule.time_limit <= 150 * SECOND
-        uptimes.append(parse_duration(last.options["at"]) - damaged_at)
-    assert median(uptimes) > 30 * SECOND
+        damage_seeds.append(seed)
+        attempts = tuple(FileDamage(damage["files"], damage["mode"]) for damage in damages)
+        kinds = kinds.merge(FileKinds(attempts=attempts))
+        if len(damage_seeds) == 4:
+            assert {attempt.glob for attempt in kinds.attempts} == globs
+
+        victims = [damage["targets"] for damage in damages]
+        assert (plan.nodes, len(set(victims))) == (5, 2)
+        restarted = {fault.options["targets"] for fault in plan.nemesis if fault.name == "restart"}
+        assert restarted == set(victims)
+        for damage in damages:
+            assert damage["files"] not in numbered or victims.count(damage["targets"]) == 1
+        times = sorted(parse_duration(fault.options["at"]) for fault in plan.nemesis)
+        assert times[-2] + 35 * SECOND < times[-1] < plan.time_limit
+    assert [seed < 12 for seed in damage_seeds] == [True] * 6 + [False]
+
+
+@pytest.mark.slow
+def test_only_declared_kinds_of_file_are_damaged() -> None:
+    kinds = FileKinds(frozenset({StoredFiles("", "wal/*.log"), StoredFiles("", "*.db")}))
+    plans = generate(f"{__name__}:FragileStore", 8, Experience(file_kinds=kinds))
+    globs = {fault.options.get("files") for plan in plans for fault in plan.nemesis}
+    assert globs == {None, "wal/*.log"}
 
 
 @pytest.mark.slow
