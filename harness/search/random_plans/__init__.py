@@ -310,7 +310,7 @@ def _choose_live_strategy(base: Plan, current: ResolvedPlan, turn: int) -> FuzzS
     if base.nemesis:
         strategies.append(FuzzStrategy.KEEP_FAULTS)
     elif current.system.capabilities.tolerated_faults:
-        return rotate(strategies, turn, "strategy")
+        return rotate(strategies, current.plan.seed, "strategy")
     base_runs, position = divmod(turn, KEEP_BASE_PERIOD)
     if position == 0:
         return FuzzStrategy.KEEP_BASE

@@ -74,8 +74,9 @@ class AimedSchedule(LiveSchedule):
         sources = {TOGETHER: nodes[2 * size :]}
 
         return_time = self._sample_failovers(1.5, 2.5)
-        wait = 3 * failover
-        self._add(group, "kill", 0, return_time, targets=lagging)
+        wait = 3.5 * failover  # For a restart and an election.
+        kind = "kill" if aim.moment.role == STARTING else self._choose_kind("kill", "partition")
+        self._add(group, kind, 0, return_time, targets=lagging)
         kind = self._choose_kind("kill", "partition")
         self._add(group, kind, return_time - failover / 2, wait + failover / 2, targets=absent)
 
@@ -90,7 +91,7 @@ class AimedSchedule(LiveSchedule):
             duration=format_ms(failover / 4),
             until=format_ms(self._now + return_time + wait),
         )
-        options = {"targets": sources, "follows": label, "duration": format_ms(4.5 * failover)}
+        options = {"targets": sources, "follows": label, "duration": format_ms(5 * failover)}
         self._append(group, ComponentSpec("partition", options))
         return True
 
