@@ -33,8 +33,14 @@ _INNODB_VARIABLES = (
 _MYSQL_GUARANTEES = (
     promise_isolation("serializable", "serializable", _MYSQL_ISOLATION),
     Guarantee(workload="set", source="https://dev.mysql.com/doc/refman/8.4/en/mysql-acid.html"),
-    # Writes bypass the snapshot, so the manual allows "a state that never existed".
-    promise_isolation("repeatable read", "read-committed", _MYSQL_ISOLATION),
+    # Writes bypass the snapshot, so `append` may see "a state that never existed". In `bank`, the
+    # transactions that read do not write, and must see one snapshot.
+    Guarantee(
+        name="repeatable-read",
+        workload="bank",
+        system_options={"isolation": "repeatable read"},
+        source=_MYSQL_ISOLATION,
+    ),
     promise_isolation("read committed", "read-committed", _MYSQL_ISOLATION),
     Guarantee(workload="cas-register", source=_MYSQL_ISOLATION),
 )
@@ -60,7 +66,7 @@ _GALERA_GUARANTEES = (
     Guarantee(
         workload="register",
         system_options={"settings": {"wsrep_sync_wait": 15}},
-        source="https://mariadb.com/docs/server/ref/mdb/system-variables/wsrep_sync_wait",
+        source="https://mariadb.com/kb/en/galera-cluster-system-variables/#wsrep_sync_wait",
     ),
 )
 _INNODB_SETTINGS: dict[str, SafeValues] = {

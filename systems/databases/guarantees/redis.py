@@ -19,7 +19,7 @@ from weaklink.systems.databases.guarantees.faults import (
 )
 
 _MANAGEMENT = "https://redis.io/docs/latest/operate/oss_and_stack/management"
-_TRANSACTIONS = "https://redis.io/docs/latest/develop/interact/transactions/"
+_TRANSACTIONS = "https://redis.io/docs/latest/develop/using-commands/transactions/"
 _SYNCED = {"fsync": "always"}
 _LONGEST_FAULT = 600 * SECOND  # With a longer `down_after`, no sentinel starts a failover.
 _GUARANTEES = (
