@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import FindingCode
@@ -12,12 +14,14 @@ from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import OK
+from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.fuzz_support import get_fuzz_support
+from weaklink.harness.search.guarantee_plans import is_always_tolerated
 from weaklink.harness.search.random_plans.cluster_config import has_declared_settings
 from weaklink.harness.store.run_result import RunResult
 
@@ -66,27 +70,36 @@ def find_plans_not_run(plans: Sequence[Plan], indexes: Collection[int]) -> Itera
 
 
 def find_untested_crashes(plans: Sequence[Plan]) -> list[Gap]:
-    """Return a gap if the options of a built-in database keep `fuzz` from ever killing it.
+    """Return a gap if the options of a built-in database rule out kills or power failures.
 
     Such a search would pass because the configuration is unsafe, so the plan must choose.
     """
     gaps: list[Gap] = []
     for plan in plans:
-        name = plan.system.name
-        if is_import_path(name) or not may_declare_guarantees(name):
-            continue
-        if "kill" in (*plan.fuzz.excluded_faults, *(fault.name for fault in plan.nemesis)):
-            continue
-        if reason := ResolvedPlan(plan).system.capabilities.excluded_faults.get("kill"):
-            gap = Gap(
-                GapCode.FAULTS_NOT_TESTED,
-                f"no `kill` faults were generated for {name}. {reason.removesuffix('.')}",
-                "List `kill` in `fuzz.tolerated_faults` to test it, or in `fuzz.excluded_faults`.",
-                is_accepted=GapCode.FAULTS_NOT_TESTED in plan.accept_gaps,
-            )
-            if gap not in gaps:
-                gaps.append(gap)
+        gap = _find_untested_crash(plan)
+        if gap and gap not in gaps:
+            gaps.append(gap)
     return gaps
+
+
+def _find_untested_crash(plan: Plan) -> Gap | None:
+    name = plan.system.name
+    if is_import_path(name) or not may_declare_guarantees(name):
+        return None
+    system = ResolvedPlan(replace(plan, fuzz=FuzzOptions())).system
+    reasons = system.capabilities.excluded_faults
+    crash = "kill" if "kill" in reasons else "lose-unsynced"
+    chosen = {fault.name for fault in plan.nemesis}
+    chosen.update(entry.fault for entry in plan.fuzz.list_tolerated())
+    chosen.update(plan.fuzz.excluded_faults)
+    if crash not in reasons or crash in chosen or not is_always_tolerated(name, crash):
+        return None
+    return Gap(
+        GapCode.FAULTS_NOT_TESTED,
+        f"no `{crash}` faults were generated for {name}. {reasons[crash].removesuffix('.')}",
+        f"List `{crash}` in `fuzz.tolerated_faults` to test it, or in `fuzz.excluded_faults`.",
+        is_accepted=GapCode.FAULTS_NOT_TESTED in plan.accept_gaps,
+    )
 
 
 class BasePlanVerdicts:

@@ -35,6 +35,16 @@ def find_guarantees(name: str, overrides: PlanOverrides) -> Sequence[Guarantee]:
     return _construct_system(name, {}, assignments).capabilities.guarantees
 
 
+def is_always_tolerated(name: str, fault: str) -> bool:
+    """Return whether a system tolerates a fault with the options of each of its guarantees."""
+    for guarantee in find_guarantees(name, PlanOverrides()):
+        options = _to_plain_data(guarantee.system_options)
+        system = _construct_system(name, options, (), guarantee.cluster_sizes)
+        if fault not in system.capabilities.tolerated_faults:
+            return False
+    return True
+
+
 def load_guarantee_plans(
     name: str, guarantees: Sequence[Guarantee], overrides: PlanOverrides
 ) -> BasePlans:

@@ -96,14 +96,28 @@ def _describe_workloads(bases: Sequence[ResolvedPlan]) -> Iterator[str]:
     for name, base in {base.plan.system.name: base for base in declared}.items():
         labels = [other.plan.title for other in declared if other.plan.system.name == name]
         yield from _format_list(f"guarantees of {name}", labels)
-        promised = {guarantee.workload for guarantee in base.system.capabilities.guarantees}
-        others = [
-            workload
-            for workload in workload_factories(name)
-            if workload not in promised
-            and is_runnable(base.with_changes(workload=ComponentSpec(workload)))
-        ]
-        yield from _format_list("  other workloads, not declared", others)
+        yield from _describe_other_workloads(base)
+
+
+def _describe_other_workloads(base: ResolvedPlan) -> Iterator[str]:
+    """Name the workloads that a system supports, but that none of its guarantees has."""
+    promised = {guarantee.workload for guarantee in base.system.capabilities.guarantees}
+    used_operations: set[str] = set()
+    others = {}
+    for name in workload_factories(base.plan.system.name):
+        variant = base.with_changes(workload=ComponentSpec(name))
+        if not is_runnable(variant):
+            continue
+        if name in promised:
+            used_operations |= variant.workload.required_operations
+        else:
+            others[name] = variant.workload.required_operations
+
+    heading = "  other workloads, left out because"
+    similar = [name for name, operations in others.items() if operations <= used_operations]
+    yield from _format_list(f"{heading} the guarantees use the same operations", similar)
+    different = [name for name in others if name not in similar]
+    yield from _format_list(f"{heading} no guarantee is declared for their operations", different)
 
 
 def _describe_sizes(bases: Sequence[ResolvedPlan]) -> str:

@@ -189,6 +189,13 @@ def test_option_of_another_guarantee_selects_that_one() -> None:
     assert notice.startswith("left out, because they need another value of nodes")
 
 
+def test_search_says_why_it_leaves_out_each_workload() -> None:
+    lines = describe_search_space(load_system("galera", "workload=set").plans)
+    similar, different = (line for line in lines if "other workloads" in line)
+    assert "use the same operations" in similar and "bank" in similar
+    assert different.endswith("no guarantee is declared for their operations: cas-register")
+
+
 def test_plan_file_is_resized_only_with_the_options_of_a_guarantee() -> None:
     assert list_cluster_sizes(ResolvedPlan(make_plan("etcd"))) == (3, 1, 5)
     single = make_plan({"name": "etcd", "read_mode": "serializable"}, nodes=1)

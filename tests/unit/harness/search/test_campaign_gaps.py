@@ -129,6 +129,9 @@ def test_only_guessed_settings_may_be_rejected(declaration: dict[str, object]) -
     assert bool(verdicts.find_gaps()) == bool(declaration)
 
 
+WITHOUT_FSYNC = {"name": "postgres", "settings": {"fsync": "off"}}
+
+
 @pytest.mark.parametrize(
     ("keys", "gap_count"),
     [
@@ -137,9 +140,13 @@ def test_only_guessed_settings_may_be_rejected(declaration: dict[str, object]) -
         ({"nemesis": ["kill"]}, 0),
         ({"fuzz": {"tolerated_faults": ["kill"]}}, 0),
         ({"fuzz": {"excluded_faults": {"kill": "It is a cache."}}}, 0),
+        ({"system": WITHOUT_FSYNC}, 1),
+        ({"system": WITHOUT_FSYNC, "nemesis": ["kill"]}, 1),
+        ({"system": WITHOUT_FSYNC, "fuzz": {"tolerated_faults": ["lose-unsynced"]}}, 0),
+        ({"system": "nats"}, 0),  # One of its guarantees does not cover power failures either.
     ],
 )
-def test_option_that_rules_out_kills_is_a_gap(keys: dict[str, object], gap_count: int) -> None:
+def test_option_that_rules_out_crashes_is_a_gap(keys: dict[str, object], gap_count: int) -> None:
     system = {"name": "postgres", "settings": {"synchronous_commit": "off"}}
     plan = load_plan({"system": system, "workload": "set", "driver": "live", **keys})
     assert len(find_untested_crashes([plan, plan])) == gap_count
