@@ -9,8 +9,9 @@ Reads from a replica therefore cannot hide that writes still fail.
 - A *restart* lasts from the command to start killed nodes until the system serves again after that
   command has completed.
 
-Neither counts if it overlaps another fault that takes a node away. The times pace the faults of a
-search, and decide no verdict.
+Neither counts if it overlaps another fault that takes a node away. If faults come faster than nodes
+start, that leaves no restart, so the median duration of the start commands then counts as one.
+The times pace the faults of a search, and decide no verdict.
 """
 
 from __future__ import annotations
@@ -109,6 +110,7 @@ def measure_recovery_times(history: History, faults: Sequence[FaultInterval]) ->
 
     failovers = []
     restarts = []
+    start_commands = []
     for fault in outages:
         heal_start = heal_starts.get((fault.package, fault.end))
         if heal_start is None:
@@ -119,7 +121,10 @@ def measure_recovery_times(history: History, faults: Sequence[FaultInterval]) ->
             if served is not None and served <= heal_start and is_alone(fault, fault.start, served):
                 failovers.append(served - fault.start)
         if fault.kind == KILL_KIND:
+            start_commands.append(fault.end - heal_start)
             served = successes.find_service_after(fault.end)
             if served is not None and is_alone(fault, heal_start, served):
                 restarts.append(served - heal_start)
+    if start_commands and not restarts:
+        restarts.append(median_low(start_commands))
     return RecoveryTimes(tuple(failovers), tuple(restarts))

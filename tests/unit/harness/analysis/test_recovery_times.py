@@ -98,6 +98,9 @@ def test_times_match_their_definition(seeds: Seeds) -> None:
                 failovers += wait_for_service(requests, others, start, start, fault.healing)
             if fault.kind == "kill":
                 restarts += wait_for_service(requests, others, fault.healing, fault.healed, END)
+        commands = sorted(fault.healed - fault.healing for fault in faults if fault.kind == "kill")
+        if commands and not restarts:
+            restarts = [commands[(len(commands) - 1) // 2]]
 
         measured = measure(requests, faults)
         assert sorted(measured.failovers) == sorted(failovers)
@@ -112,3 +115,8 @@ def test_reads_and_late_replies_do_not_end_a_failover() -> None:
 def test_system_without_failover_has_only_a_restart_time() -> None:
     measured = measure([Request("write", 46, 47)], [Fault("kill", "leader", 9, 10, 40, 45)])
     assert measured == RecoveryTimes(restarts=(7,))
+
+
+def test_start_that_outlasts_the_next_fault_still_sets_the_pace() -> None:
+    faults = [Fault("kill", "one", 1, 2, 3, 16), Fault("partition", "one", 5, 6, 7, 8)]
+    assert measure([Request("write", 46, 47)], faults).restarts == (13,)
