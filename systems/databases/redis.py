@@ -79,6 +79,8 @@ if (now or '') ~= ARGV[1] then return {0, now or ''} end
 redis.call('SET', KEYS[1], ARGV[2])
 return {1, ''}"""
 POLL_INTERVAL_S = 0.1
+# For asking all sentinels. Below the default `timeout`, so that an unsent write fails definitely.
+DISCOVERY_TIMEOUT_S = 0.8
 # For each task: its command, and the fields of INFO that say whether it is pending, and its result.
 MAINTENANCE_TASKS = {
     "snapshot": ("BGSAVE", ("rdb_bgsave_in_progress",), "rdb_last_bgsave_status"),
@@ -549,7 +551,7 @@ class RedisSentinelClient:
         error: Exception = OSError("no sentinel responded")
         for sentinel in self._sentinels:
             try:
-                async with asyncio.timeout(0.2):
+                async with asyncio.timeout(DISCOVERY_TIMEOUT_S / len(self._sentinels)):
                     address, port = await _execute_once(
                         sentinel, self._password, *GET_PRIMARY_COMMAND
                     )
