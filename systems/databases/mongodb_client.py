@@ -32,6 +32,7 @@ from weaklink.systems.databases.database_options import MongoOptions, MongoWrite
 from weaklink.systems.databases.mongodb_admin import DATABASE, Document, ServerCode
 
 _CLOSE_TIMEOUT_S = 0.5  # Short, because the server may be unreachable.
+_PROBE_TIMEOUT_S = 0.2
 _MONITOR_INTERVAL_MS = 2000  # With the default of 10 s, clients find a new primary late.
 
 
@@ -72,6 +73,7 @@ class MongoClient:
         primary: MongoClient | None = None,
     ) -> None:
         self._primary = primary
+        self._nodes = nodes
         self._options = options
         self._listener = _NodeListener(nodes)
         self._hosts = [node.endpoint("client") for node in nodes]
@@ -107,6 +109,8 @@ class MongoClient:
     async def invoke(self, op: Op) -> Op:
         """Perform an operation, and return its completion, with the node that answered."""
         async with self._lock:
+            if await self._is_member_down():
+                return fail(op, ["unavailable", "ConnectionRefusedError"])
             self._listener.node = op.node
             self._is_committing = False
             try:
@@ -124,6 +128,22 @@ class MongoClient:
                     self._create_driver()
                     await _close_driver(stale)
             return replace(completion, node=self._listener.node)
+
+    async def _is_member_down(self) -> bool:
+        """Return whether this client is pinned to a member that refuses connections.
+
+        The driver would wait for that member until its timeout, in each attempt at a final read.
+        """
+        if self._primary is None or self._driver.nodes:
+            return False
+        (member,) = self._nodes
+        try:
+            async with asyncio.timeout(_PROBE_TIMEOUT_S):
+                _, writer = await asyncio.open_connection(member.address, member.ports["client"])
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+        writer.close()
+        return False
 
     async def _execute(self, op: Op) -> Op:
         match op.f:

@@ -122,7 +122,27 @@ def test_refusal_of_a_pinned_write_is_definite_despite_retries(
             await client.close()
 
     monkeypatch.setattr("pymongo.asynchronous.collection.AsyncCollection.update_one", refuse)
+    monkeypatch.setattr("pymongo.AsyncMongoClient.nodes", {("127.0.0.1", 1)})
     assert asyncio.run(write()).type == outcome
+
+
+def test_pinned_client_does_not_wait_for_a_member_that_is_down(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    system = MongoSystem(3)
+    addresses = {node: NodeAddress(node, "127.0.0.1", {"client": 1}) for node in system.nodes}
+
+    async def write() -> Op:
+        client = await system.open_client("c", "n2", addresses, lambda op: None, pinned=True)
+        try:
+            return await client.invoke(WRITE)
+        finally:
+            await client.close()
+
+    monkeypatch.setattr("weaklink.systems.databases.mongodb_client._PROBE_TIMEOUT_S", 60)
+    completion = asyncio.run(write())
+    assert completion.type == "fail"
+    assert completion.error == ["unavailable", "ConnectionRefusedError"]
 
 
 def test_retries_extend_the_time_limit() -> None:
