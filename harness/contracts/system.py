@@ -130,6 +130,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     Attributes:
         states: The states that nodes report entering, such as "snapshot". Faults can wait for them.
         shards: The number of shards that the keys are divided among. None if there are no shards.
+        shard_services: The services among which the keys are divided, as opposed to routers and
+            metadata servers. Generated plans often disturb two of them at the same time.
         enabling_options: For an unsupported operation, the option that would enable it. Validation
             errors show it as a hint.
         carried_operations: The message types that carry one of several operations, so that a plan
@@ -158,6 +160,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
 
     states: frozenset[str] = frozenset()
     shards: int | None = None
+    shard_services: tuple[str, ...] = ()
     enabling_options: Mapping[str, str] = {}
     carried_operations: Mapping[type, CarriedOperations] = {}
     reads_anywhere: bool = True

@@ -127,8 +127,11 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
         elif self._is_single_server:
             self.node_settings = replace(self.node_settings, ready_log_pattern=_READY)
         if options.shards > 1:
-            tasks = ("compact", "move-chunk")
-            self.capabilities = replace(self.capabilities, maintenance_tasks=tasks)
+            self.capabilities = replace(
+                self.capabilities,
+                maintenance_tasks=("compact", "move-chunk"),
+                shard_services=tuple(self._list_shards()),
+            )
         if isinstance(options, MongoServiceOptions):
             self.roles = frozenset()  # Its role never changes, so it is not polled.
             self.capabilities = replace(self.capabilities, has_terms=False)
@@ -163,7 +166,12 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
         yield ServerSetting("net.bindIp", node.address, SettingReason.ADDRESS)
         yield ServerSetting("net.port", node.ports["client"], SettingReason.ADDRESS)
         yield ServerSetting("net.unixDomainSocket.enabled", False, SettingReason.ADDRESS)
-        quiet = {"systemLog.quiet": True, "setParameter.diagnosticDataCollectionEnabled": False}
+        quiet = {
+            "systemLog.quiet": True,
+            "setParameter.diagnosticDataCollectionEnabled": False,
+            # Under load, the default of 100 ms would log most requests.
+            "operationProfiling.slowOpThresholdMs": 10_000,
+        }
         yield from make_settings(SettingReason.TEST, quiet)
         if self._is_router(node.name):
             seeds = admin.format_seed_list(CONFIG_SET, self._locate_sets(addresses)[CONFIG_SET])

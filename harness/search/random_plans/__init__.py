@@ -62,9 +62,11 @@ from weaklink.harness.search.random_plans.run_size import (
     LiveRunLength,
     choose_run_size,
     extend_for_liveness,
+    raise_concurrency,
     raise_load,
 )
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults, is_reusable
+from weaklink.harness.search.random_plans.two_group_schedule import TwoGroupSchedule
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 
@@ -81,6 +83,7 @@ class FuzzStrategy(Enum):
     COMBINATION = auto()  # Repeat a random subset of all the faults that the system tolerates.
     BUSY_SESSIONS = auto()  # Disturb only the links of a few busy ZooKeeper clients.
     HIGH_LOAD = auto()  # Send many requests, with few faults to interrupt them.
+    TWO_GROUPS = auto()  # Disturb one shard or service while many requests wait for another.
     AIMED = auto()  # Inject faults at the least-tried of the events that earlier runs showed.
 
 
@@ -193,21 +196,20 @@ def generate_plan(
     )
     turn = sum(divmod(seed, len(plans)))  # It increases by one in each round of the base plans.
     is_live_cluster = is_paced_by_measurement(plan)
-    # Isolation bugs need many transactions rather than faults, so they are the cheapest to find.
-    is_plain = is_first_run and is_live_cluster and ResolvedPlan(plan).workload.rate > DEFAULT_RATE
-    length = run_length.shortest if is_plain else _choose_length(plan, run_length, experience)
-    plan = replace(plan, time_limit=length)
+    first_strategy = _choose_first_strategy(plan) if is_first_run and is_live_cluster else None
+    plan = replace(plan, time_limit=_choose_length(plan, run_length, experience, first_strategy))
     current = ResolvedPlan(plan)
     driver = current.driver
 
-    strategy = FuzzStrategy.KEEP_BASE if is_plain else _choose_strategy(base, current, turn, rng)
-    may_damage = is_live_cluster and strategy is not FuzzStrategy.KEEP_BASE
+    strategy = first_strategy or _choose_strategy(base, current, turn, rng)
+    keeps_config = strategy is FuzzStrategy.KEEP_BASE or first_strategy is not None
+    may_damage = is_live_cluster and not keeps_config
     if may_damage and is_damage_turn(current.system, experience.file_kinds, seed):
         return _generate_damage_plan(current, plans, experience, run_length, rng)
     if strategy is FuzzStrategy.BUSY_SESSIONS:
         sim_options = {**RESEED_OPTIONS, "max_events": LONG_RUN_MAX_EVENTS, **plan.driver_options}
         return make_sessions_busy(current.with_changes(driver_options=sim_options), rng).plan
-    if strategy is not FuzzStrategy.KEEP_BASE:
+    if not keeps_config:
         is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
         current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
     if strategy is FuzzStrategy.CHAINS and current.plan.nodes < MIN_SIZE_WITH_MINORITY:
@@ -239,7 +241,16 @@ def generate_plan(
     return _add_random_faults(current, strategy, sampler, rng)
 
 
-def _choose_length(plan: Plan, run_length: LiveRunLength, experience: Experience) -> Nanos:
+def _choose_length(
+    plan: Plan,
+    run_length: LiveRunLength,
+    experience: Experience,
+    first_strategy: FuzzStrategy | None,
+) -> Nanos:
+    if first_strategy is FuzzStrategy.KEEP_BASE:
+        return run_length.shortest
+    if first_strategy is FuzzStrategy.TWO_GROUPS:  # Earlier runs measured only smaller clusters.
+        return run_length.longest
     if is_paced_by_measurement(plan):
         return run_length.choose(experience)
     return plan.time_limit if plan.driver.deterministic else max(plan.time_limit, 20 * SECOND)
@@ -280,6 +291,17 @@ def _generated_plan_name(base: Plan) -> str:
     return f"fuzz-{base.name}"
 
 
+def _choose_first_strategy(plan: Plan) -> FuzzStrategy | None:
+    """Return the strategy that a live plan needs most, if any. It runs with the plan's settings."""
+    resolved = ResolvedPlan(plan)
+    if len(resolved.system.capabilities.shard_services) > 1:
+        return FuzzStrategy.TWO_GROUPS
+    # Isolation bugs need many transactions rather than faults, so they are the cheapest to find.
+    if resolved.workload.rate > DEFAULT_RATE:
+        return FuzzStrategy.KEEP_BASE
+    return None
+
+
 def _choose_strategy(base: Plan, current: ResolvedPlan, turn: int, rng: Random) -> FuzzStrategy:
     """Choose a strategy. `turn` increases by one in each round of the base plans."""
     if is_paced_by_measurement(base):
@@ -307,6 +329,10 @@ def _choose_live_strategy(base: Plan, current: ResolvedPlan, turn: int) -> FuzzS
         strategies[strategies.index(FuzzStrategy.ISOLATE_NODE)] = FuzzStrategy.HIGH_LOAD
     if learns_events(current):
         strategies += [FuzzStrategy.AIMED] * AIMED_WEIGHT
+    if len(current.system.capabilities.shard_services) > 1:
+        strategies += [FuzzStrategy.TWO_GROUPS] * len(strategies)
+    elif len(current.system.services) > 1:
+        strategies.append(FuzzStrategy.TWO_GROUPS)
     if base.nemesis:
         strategies.append(FuzzStrategy.KEEP_FAULTS)
     elif current.system.capabilities.tolerated_faults:
@@ -358,6 +384,10 @@ def _add_live_faults(
     turn: int,
     rng: Random,
 ) -> Plan:
+    if strategy is FuzzStrategy.TWO_GROUPS:
+        current = raise_concurrency(current)
+        chain = TwoGroupSchedule(current, base.nemesis, experience, turn, rng)
+        return _add_valid_faults(current, chain.sample_two_group_run()).plan
     if strategy is FuzzStrategy.HIGH_LOAD:
         current = raise_load(current)
     schedule = AimedSchedule(current, base.nemesis, experience, turn, rng)

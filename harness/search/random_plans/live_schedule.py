@@ -180,8 +180,6 @@ class LiveSchedule:
         scenarios = [self._outlast_client_timeout, self._strike_after_clean_restart]
         if self._tolerated.keys() & INSTANT_FAULTS:
             scenarios += [self._operate_on_busy_node] * 2
-        if len(self._groups) > 1:
-            scenarios += [self._disturb_two_groups] * len(scenarios)
         if any(len(group.nodes) > 1 for group in self._groups):
             scenarios.append(self._crash_after_catching_up)
             if "slow-disk" in self._tolerated:
@@ -300,20 +298,6 @@ class LiveSchedule:
             self._add(group, "transfer", rng.uniform(0, length), 0, targets=node)
         return length
 
-    def _disturb_two_groups(self, group: ReplicaGroup) -> float:
-        """Disturb one group while requests wait for another, which strands work that spans both."""
-        other = self._choose_group(besides=group)
-        outage = max(self._sample_stall(), self._sample_failovers(1, 3))
-        kind = self._choose_kind("partition", "partition", "kill", "pause")
-        self._add(group, kind, 0, outage, targets=self._leader)
-
-        lag = outage * self._rng.uniform(0, 0.7)
-        kind = self._choose_kind("partition", "kill", "kill", "pause")
-        # A crash loses the leader's memory at once. The other faults need time for a failover.
-        duration = self._sample_failovers(0.05, 1.5) if kind == "kill" else outage
-        self._add(other, kind, lag, duration, targets=self._leader)
-        return max(outage, lag + duration)
-
     # The third part.
 
     def _finish(self, ending: Callable[[], None] | None) -> None:
@@ -340,7 +324,7 @@ class LiveSchedule:
         groups = [
             group for group in self._groups if len(group.nodes) >= min_size and group != besides
         ]
-        return self._rng.choices(groups, [len(group.nodes) for group in groups])[0]
+        return self._rng.choices(groups, [group.weight for group in groups])[0]
 
     def _choose_kind(self, *names: str) -> str:
         """Return one of `names`, which is tolerated if any of them is."""

@@ -22,6 +22,7 @@ from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis.target import ONE_OF, has_form
 
 MIN_SIZE_WITH_MINORITY = 3
+SHARD_WEIGHT = 6  # Shards hold the data and the open transactions, so they get most faults.
 _PARTITION_SHAPES = ("one-way", "bridge", "majorities-ring")
 _NETEM_OPTIONS = ("duplicate", "duplicate_delay", "reorder")  # Many kernels lack netem.
 
@@ -34,11 +35,13 @@ class ReplicaGroup(Struct, frozen=True):
         nodes: Its nodes.
         victim: The one node that gets all faults that only a minority may have. However they
             overlap, and however long their damage lasts, they then stay within that limit.
+        weight: How often it gets a fault, relative to the other groups.
     """
 
     service: str
     nodes: Sequence[NodeId]
     victim: NodeId
+    weight: int = 1
 
     def qualify(self, targets: Any) -> Any:
         """Return `targets`, in any of its forms, with its roles and counts limited to this group.
@@ -64,7 +67,11 @@ class ReplicaGroup(Struct, frozen=True):
 def list_replica_groups(system: System, rng: Random) -> list[ReplicaGroup]:
     """Return the groups of a system, each with a random victim."""
     services = system.services or {"": system.nodes}
-    return [ReplicaGroup(name, nodes, rng.choice(nodes)) for name, nodes in services.items()]
+    groups = []
+    for name, nodes in services.items():
+        weight = SHARD_WEIGHT if name in system.capabilities.shard_services else len(nodes)
+        groups.append(ReplicaGroup(name, nodes, rng.choice(nodes), weight))
+    return groups
 
 
 def fit_fault(

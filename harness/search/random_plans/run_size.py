@@ -41,6 +41,7 @@ LIVE_FAILOVER_RANGE = (SECOND, 10 * SECOND)
 FAILOVERS_PER_LIVE_RUN = 30
 WORKLOAD_PER_OVERHEAD = 4  # Despite short first runs and quiet periods, 70% remains for faults.
 SHORTEST_LIVE_RUN = 15 * SECOND
+MANY_CLIENTS = 30
 HIGH_LOAD_FACTOR = 10
 HIGH_RATE = 1000  # Per second. The load is not raised beyond this.
 
@@ -80,6 +81,12 @@ def raise_load(current: ResolvedPlan) -> ResolvedPlan:
     if current.workload.rate > DEFAULT_RATE:  # That rate already saturates a server.
         return try_changes(current, rate=max(rate, current.workload.rate))
     return try_changes(current, rate=max(rate, min(HIGH_RATE, HIGH_LOAD_FACTOR * rate)))
+
+
+def raise_concurrency(current: ResolvedPlan) -> ResolvedPlan:
+    """Return the plan with many busy clients. A fault strands at most one request of each."""
+    concurrency = max(current.plan.concurrency, MANY_CLIENTS)
+    return try_changes(raise_load(current), concurrency=concurrency)
 
 
 def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -> ResolvedPlan:

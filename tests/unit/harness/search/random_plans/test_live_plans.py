@@ -169,21 +169,34 @@ def test_undeclared_corruption_is_kept_but_never_added() -> None:
 
 
 @pytest.mark.slow
-def test_leaders_of_two_shards_fail_at_the_same_time() -> None:
-    def list_outages(plan: Plan, target: str) -> list[tuple[int, int]]:
-        outages = []
-        for fault in plan.nemesis:
-            if fault.options.get("targets") == target and {"at", "duration"} <= set(fault.options):
-                start = parse_duration(fault.options["at"])
-                outages.append((start, start + parse_duration(fault.options["duration"])))
-        return outages
+@pytest.mark.parametrize(("nodes", "leader"), [(1, "1"), (3, ".leader")])
+def test_first_sharded_run_disturbs_one_shard_while_another_stalls(nodes: int, leader: str) -> None:
+    system = {"name": "mongodb", "shards": 2, "timeout": "3s"}
+    base = load_plan({"system": system, "workload": "append", "driver": "live", "nodes": nodes})
+    plan = generate_plan([base], 0, is_first_run=True)
+    stalls = [fault.options for fault in plan.nemesis[::2]]
+    losses = [fault.options for fault in plan.nemesis[1::2]]
+    assert plan.concurrency > base.concurrency
+    assert all(stall["follows"].endswith(".end") for stall in stalls[1:])
 
-    assert any(
-        start < other_end and other_start < end
-        for plan in generate({"name": "mongodb", "shards": 2}, 15, nodes=3)
-        for start, end in list_outages(plan, "shard-a.leader")
-        for other_start, other_end in list_outages(plan, "shard-b.leader")
-    )
+    pairs = []
+    for stall, loss in zip(stalls, losses, strict=True):
+        assert loss["follows"] == stall["label"]
+        lag = parse_duration(loss["trigger_delay"])
+        assert parse_duration(stall["duration"]) > max(lag, 3 * SECOND)
+        pairs.append({stall["targets"], loss["targets"]})
+    assert all(len(pair) == 2 for pair in pairs)
+    assert pairs.count({f"shard-a{leader}", f"shard-b{leader}"}) >= 8
+
+
+@pytest.mark.slow
+def test_excluded_fault_does_not_break_the_chain_of_a_sharded_run() -> None:
+    system = {"name": "mongodb", "shards": 2}
+    fuzz = {"excluded_faults": {"kill": "It keeps its data in memory."}}
+    base = load_plan({"system": system, "workload": "append", "driver": "live", "fuzz": fuzz})
+    plan = generate_plan([base], 0, is_first_run=True)
+    assert {fault.name for fault in plan.nemesis} == {"partition", "pause"}
+    assert len(plan.nemesis) > 20
 
 
 @pytest.mark.slow
