@@ -266,9 +266,13 @@ class RecoveryAnalysis:
         if any(not count_served(self._after(sent)) for sent in self._list_home_requests()):
             return True
 
-        before = self._before(self._attempts)
+        # A follower refuses a pinned writer for good, and that client was idle before the faults.
+        attempts = [
+            attempt for attempt in self._attempts if not (attempt.excuse and attempt.invoke.node)
+        ]
+        before = self._before(attempts)
         failure_rate = 1 - count_served(before) / len(before) if before else 0
-        recent = self._attempts[-RECENT_REQUESTS:]
+        recent = attempts[-RECENT_REQUESTS:]
         tolerated = math.ceil(RECENT_REQUESTS * failure_rate * _RECENT_TOLERANCE)
         return len(recent) - count_served(recent) > tolerated
 
