@@ -74,7 +74,12 @@ def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_di
     help="Base plans, or systems such as raft, etcd or module:Adapter.",
     shell_complete=complete_plan,
 )
-@max_time_option
+@click.option(
+    "--max-time",
+    metavar="DURATION",
+    help="Total time to search, such as 90s or 30m. Default: 10m for the name of a database or an "
+    "adapter, and otherwise 60s.",
+)
 @fail_fast_option
 @time_limit_option
 @driver_option
@@ -89,7 +94,7 @@ def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_di
 @junit_xml_option
 def fuzz(
     names: tuple[str, ...],
-    max_time: str,
+    max_time: str | None,
     fail_fast: bool,
     time_limit: str | None,
     driver: str | None,
@@ -112,9 +117,11 @@ def fuzz(
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.fuzz import run_fuzz
     from weaklink.harness.runner.executors.execution import ExecutorConfig
-    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides, may_declare_guarantees
     from weaklink.harness.search.campaign import CampaignOptions
 
+    if max_time is None:  # Each guarantee needs about a minute.
+        max_time = "10m" if any(map(may_declare_guarantees, names)) else "60s"
     options = CampaignOptions(
         PlanOverrides(
             driver,
