@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto
+from functools import partial
 from random import Random
 
 from msgspec.structs import replace
@@ -53,7 +54,11 @@ from weaklink.harness.search.random_plans.damage_schedule import (
 )
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
-from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
+from weaklink.harness.search.random_plans.follow_up_faults import (
+    MAX_BARE_MAJORITY_LAG,
+    MAX_LASTING_FAULT_LAG,
+    FollowUpSampler,
+)
 from weaklink.harness.search.random_plans.live_targets import MIN_SIZE_WITH_MINORITY
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.harness.search.random_plans.run_size import (
@@ -112,7 +117,9 @@ SIM_STRATEGY_WEIGHTS = {
 BUSY_SESSIONS_WEIGHT = 5  # In addition, where that strategy applies.
 AIMED_WEIGHT = 3  # Each other live strategy has one turn.
 # The fraction of simulated runs that end with one long fault, during which progress is required.
-LIVENESS_PHASE_PROBABILITY = 0.15
+LIVENESS_PHASE_PROBABILITY = 0.1
+BARE_MAJORITY_PROBABILITY = 0.5  # The same for runs with chains, where that fault ends a chain.
+MAX_DELAY_DURING_CHAINS = 0.05  # Of all links, in failovers.
 # Each base plan gets KEEP_BASE once in this many rounds.
 KEEP_BASE_PERIOD = 4
 SIM_KEEP_BASE_PERIOD = 20
@@ -238,6 +245,8 @@ def generate_plan(
     sources = plans if driver is DriverKind.SIM else [base]
     create_sampler = samplers.get(base.name, FaultSampler)
     sampler = create_sampler(current, sources, rng)
+    if strategy is FuzzStrategy.CHAINS:
+        return _add_chains(current, sampler, rng)
     return _add_random_faults(current, strategy, sampler, rng)
 
 
@@ -400,14 +409,29 @@ def _add_live_faults(
     return _add_valid_faults(current, faults).plan
 
 
+def _add_chains(current: ResolvedPlan, sampler: FaultSampler, rng: Random) -> Plan:
+    """Add chains, but no unrelated fault or very slow link, with which steps miss their moments."""
+    chains = sampler.sample_around_failovers(FollowUpSampler.sample_chains)
+    network = sampler.sample_around_failovers(
+        partial(FollowUpSampler.sample_network, max_delay=MAX_DELAY_DURING_CHAINS)
+    )
+    current = _add_valid_faults(current, [*chains, *network])
+    if not current.plan.nemesis:  # The system tolerates none of these faults.
+        return _add_random_faults(current, FuzzStrategy.MIXED_FAULTS, sampler, rng)
+    # Managers replace the replicas that are lost, so the others do not stay a bare majority.
+    has_managers = bool(current.system.managers)
+    if rng.random() < (LIVENESS_PHASE_PROBABILITY if has_managers else BARE_MAJORITY_PROBABILITY):
+        ending = sampler.sample_around_failovers(FollowUpSampler.sample_bare_majority)
+        current = _add_liveness_phase(current, ending, MAX_BARE_MAJORITY_LAG)
+    return current.plan
+
+
 def _add_random_faults(
     current: ResolvedPlan, strategy: FuzzStrategy, sampler: FaultSampler, rng: Random
 ) -> Plan:
     """Return `current` with random faults added. The `strategy` decides how many and which."""
     extra_counts: Sequence[int] = (0,)
     match strategy:
-        case FuzzStrategy.CHAINS:
-            faults = sampler.sample_around_failovers(FollowUpSampler.sample_chains)
         case _ if strategy in FAILOVER_STRATEGIES and current.driver is DriverKind.SIM:
             faults = sampler.sample_around_failovers(FAILOVER_STRATEGIES[strategy])
         case FuzzStrategy.ISOLATE_NODE:
@@ -429,12 +453,15 @@ def _add_random_faults(
         extra = sampler.sample_around_failovers(FollowUpSampler.sample_extra_fault)
         current = _add_valid_faults(current, [*extra, *network])
         if rng.random() < LIVENESS_PHASE_PROBABILITY:
-            current = _add_liveness_phase(current, sampler, rng)
+            ending = sampler.sample_around_failovers(FollowUpSampler.sample_lasting_fault)
+            current = _add_liveness_phase(current, ending, MAX_LASTING_FAULT_LAG)
     return current.plan
 
 
-def _add_liveness_phase(current: ResolvedPlan, sampler: FaultSampler, rng: Random) -> ResolvedPlan:
-    """Heal the faults at the time limit, and continue with one fault that outlasts the timeouts.
+def _add_liveness_phase(
+    current: ResolvedPlan, ending: Sequence[ComponentSpec], lag_failovers: int
+) -> ResolvedPlan:
+    """Heal the faults at the time limit, and continue with an `ending` that outlasts the timeouts.
 
     Faults that come and go would hide a stall, because each change may get the system going again.
     """
@@ -446,10 +473,8 @@ def _add_liveness_phase(current: ResolvedPlan, sampler: FaultSampler, rng: Rando
     faults = [
         replace(fault, options={"until": end, **fault.options}) for fault in current.plan.nemesis
     ]
-    endings = (FollowUpSampler.sample_lasting_fault, FollowUpSampler.sample_bare_majority)
-    faults += sampler.sample_around_failovers(rng.choice(endings))
-    extended = extend_for_liveness(current.with_changes(nemesis=()), rule.time_limit)
-    return _add_valid_faults(extended, faults)
+    extended = extend_for_liveness(current.with_changes(nemesis=()), rule.time_limit, lag_failovers)
+    return _add_valid_faults(extended, [*faults, *ending])
 
 
 def _add_valid_faults(current: ResolvedPlan, faults: Sequence[ComponentSpec]) -> ResolvedPlan:

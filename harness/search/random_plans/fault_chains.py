@@ -25,7 +25,11 @@ from weaklink.harness.search.random_plans.boundary_values import (
     log_uniform,
     sample_near_boundary,
 )
-from weaklink.harness.search.random_plans.tolerated_faults import list_leading_roles
+from weaklink.harness.search.random_plans.tolerated_faults import (
+    DISK_LOSSES,
+    RECONFIGURATIONS,
+    list_leading_roles,
+)
 from weaklink.nemesis.target import OTHERS, TOGETHER
 
 CHAIN_FAULTS = frozenset({"partition", "kill"})  # A system must tolerate these.
@@ -34,6 +38,8 @@ OUTAGE = (1.8, 3.0)  # Election timeouts are usually randomized up to twice thei
 ELECTION_TIME = 1.5
 LONG_OUTAGE = (3, 12)
 DOWNTIME = 0.02  # Of a restart that the other nodes do not notice.
+SLOW_LINK_DELAY = (0.1, 0.4)  # A longer delay would count as a failure.
+CHANGE_ROUND_TRIPS = 6  # About how many a removal and a join take together.
 
 
 class _Action(Struct, frozen=True):
@@ -61,6 +67,10 @@ class _Moment(Struct, frozen=True):
     trigger: Sequence[Any] = ()
     timeout: float = 0
 
+    @property
+    def time(self) -> float:
+        return self.estimate + self.delay
+
 
 class _Step(Struct, frozen=True):
     label: str
@@ -69,7 +79,7 @@ class _Step(Struct, frozen=True):
 
     @property
     def start(self) -> float:
-        return self.moment.estimate + self.moment.delay
+        return self.moment.time
 
     @property
     def end(self) -> float:
@@ -109,6 +119,7 @@ class ChainSampler:
         self._rng = rng
         self._leaders = list_leading_roles(system)
         triggers = candidate_triggers(system)
+        self._states = sorted(system.capabilities.states)
         self._reports_members = MEMBER_ADDED in triggers
         # Watching for an event slows down the whole run, so all chains share a few.
         self._events = rng.choices(triggers, k=rng.choice((0, 0, 2)))
@@ -117,20 +128,26 @@ class ChainSampler:
         self._steps: list[_Step] = []
 
     def sample_chains(self, start_ms: float, end_ms: float) -> list[ComponentSpec]:
-        """Return the faults of as many chains as fit between two times, and of at least one."""
+        """Return the faults of enough chains to fill the period between two times.
+
+        Each chain waits for the one before. At a fixed time, it would often disturb the last step.
+        """
         rng = self._rng
         faults: list[ComponentSpec] = []
+        remaining = (end_ms - start_ms) / self._failover_ms
+        start = _Moment(delay=start_ms / self._failover_ms)
         for number in range(1, MAX_CHAINS + 1):
-            self._disturb(f"chain{number}", rng.choice((2, 2, 2, 3, 3, 4)))
-            if rng.random() < 0.2:
-                self._lose_minority(rng.uniform(*OUTAGE))
+            moment = self._begin_chain(f"chain{number}")
+            if rng.random() < 0.25:
+                self._lose_minority(moment, rng.uniform(*OUTAGE))
             else:
+                self._add(moment, self._choose_action(moment))
                 self._expose_damage()
-            if faults and start_ms + self._steps[-1].start * self._failover_ms > end_ms:
-                continue  # A shorter chain may still fit.
-            faults += self._to_faults(start_ms)
-            length = max(step.settled for step in self._steps)
-            start_ms += (length + rng.uniform(0.5, 1.5)) * self._failover_ms
+            faults += self._to_faults(start)
+            start = self._after_settling()
+            remaining -= start.time
+            if remaining < 0:
+                break
         return faults
 
     def sample_bare_majority(self, settled_ms: float) -> list[ComponentSpec]:
@@ -139,45 +156,80 @@ class ChainSampler:
         The others then make progress only if each of them takes part. All other steps end at about
         the time `settled_ms`.
         """
-        self._disturb("last", self._rng.choice((1, 1, 2)))
-        self._lose_minority(0)
-        length_ms = self._find_last_to_end().end * self._failover_ms
-        return self._to_faults(max(0, settled_ms - length_ms))
+        self._lose_minority(self._begin_chain("last"), 0)
+        start = settled_ms / self._failover_ms - self._find_last_to_end().end
+        return self._to_faults(_Moment(delay=max(0, start)))
 
-    def _disturb(self, name: str, step_count: int) -> None:
-        """Begin a new chain with steps that may damage a node."""
+    def _begin_chain(self, name: str) -> _Moment:
+        """Begin a new chain with steps that may damage a node, and return when to strike next."""
+        rng = self._rng
         self._name = name
-        self._victim = self._rng.choice(self._system.nodes)
+        self._victim = rng.choice(self._system.nodes)
         self._steps = []
-        if self._special_faults and "packet" in self._kinds and self._rng.random() < 0.4:
-            self._begin_with_slow_node()
-        while len(self._steps) < step_count:
-            moment = self._choose_moment() if self._steps else _Moment()
+        if "packet" in self._kinds:
+            departure = self._choose_departure()
+            phases = self._list_join_phases(departure)
+            if phases and rng.random() < 0.4:
+                return self._begin_slow_join(departure, rng.choice(phases))
+            changes = [fault for fault in self._special_faults if fault.name in RECONFIGURATIONS]
+            if changes and rng.random() < 0.5:
+                return self._begin_unfinished_change(self._aim_fault(rng.choice(changes)))
+        moment = _Moment()
+        for _ in range(rng.choice((1, 1, 1, 2, 2, 3))):
             self._add(moment, self._choose_action(moment))
+            moment = self._choose_moment()
+        return moment
 
-    def _begin_with_slow_node(self) -> None:
-        """Reconfigure the cluster while one node hears everything late.
-
-        Otherwise all nodes learn of a change within a round trip, and no step falls in between.
-        """
+    def _begin_slow_join(self, departure: _Action, phase: Sequence[str]) -> _Moment:
+        """Let the victim leave and return over slow links, and return a moment of its `phase`."""
         rng = self._rng
-        node = rng.choice((self._victim, self._victim, self._choose_leader()))
-        change = self._use_special_fault(node)
-        delay = self._format(rng.uniform(0.15, 0.6))
-        options = {"targets": node, "direction": "inbound", "clients": False, "delay": delay}
-        self._add(_Moment(), _Action("packet", options, change.duration + OUTAGE[1]))
-        self._add(_Moment(0, self._steps[-1].label, rng.uniform(0, 0.5)), change)
+        delay = rng.uniform(*SLOW_LINK_DELAY)
+        length = departure.duration + CHANGE_ROUND_TRIPS * delay
+        timeout = length + ELECTION_TIME  # The victim may be the leader.
+        direction = rng.choice(("inbound", "inbound", "inbound", "outbound"))
+        self._add(_Moment(), self._slow_down(self._victim, direction, delay, timeout))
+        self._add(_Moment(), departure)
+        reaction = rng.choice((0, 0, rng.uniform(0, 2 * delay)))
+        return _Moment(length, self._steps[-1].label, reaction, phase, timeout)
 
-    def _lose_minority(self, duration: float) -> None:
-        """Take away a minority with the leader, often just after another node has fallen behind."""
+    def _begin_unfinished_change(self, change: _Action) -> _Moment:
+        """Cut off the leader as a change begins, so that its successor must finish or undo it."""
         rng = self._rng
-        moment = self._choose_moment()
-        if rng.random() < 0.6:
-            lag = log_uniform(rng, 0.02, 1)
-            kind = rng.choice(("kill", "partition"))
-            self._add(moment, _Action(kind, {"targets": self._victim}, lag + rng.uniform(0.1, 1)))
-            moment = replace(moment, delay=moment.delay + lag)
-        targets = {TOGETHER: self._fill_minority(self._choose_leader())}
+        leader = self._choose_leader()
+        delay = rng.uniform(*SLOW_LINK_DELAY)
+        self._add(_Moment(), self._slow_down(leader, "inbound", delay, 1 + 2 * delay))
+        self._add(_Moment(delay=2 * delay), change)
+        options = {"targets": leader, "direction": rng.choice(("both", "outbound"))}
+        isolation = _Action("partition", options, rng.uniform(*OUTAGE), ELECTION_TIME)
+        self._add(_Moment(delay=delay * rng.uniform(1.5, 2.5)), isolation)
+        return self._choose_moment()
+
+    def _choose_departure(self) -> _Action:
+        """Choose a fault after which the victim must catch up."""
+        rng = self._rng
+        victim = {"targets": self._victim}
+        absence = log_uniform(rng, 0.1, 2)
+        departures = [_Action("kill", victim, rng.uniform(*OUTAGE))]
+        if "membership" in self._kinds:
+            departures += [_Action("membership", victim, absence)] * 3
+        return rng.choice(departures + self._list_disk_losses(self._victim, absence))
+
+    def _list_join_phases(self, departure: _Action) -> list[list[str]]:
+        """Return the triggers for the beginning and for the end of the victim's return."""
+        # Managers replace a failed node. A consensus group keeps it, unless it has lost its disk.
+        is_crash = departure.kind == "kill" and departure.options.keys() == {"targets"}
+        if self._reports_members and (self._system.managers or not is_crash):
+            return [[*self._states, MEMBER_ADDED], [MEMBER_ADDED]]
+        return [self._states] if self._states else []
+
+    def _lose_minority(self, moment: _Moment, duration: float) -> None:
+        """Take away a minority with the leader, just after another node has fallen behind."""
+        rng = self._rng
+        lag = log_uniform(rng, 0.02, 1)
+        kind = rng.choice(("kill", "partition"))
+        self._add(moment, _Action(kind, {"targets": self._victim}, lag + rng.uniform(0.3, 1)))
+        moment = replace(moment, delay=moment.delay + lag)
+        targets = {TOGETHER: self._fill_minority(self._choose_leader_at(moment))}
         self._add(
             moment, _Action(rng.choice(("kill", "partition")), {"targets": targets}, duration)
         )
@@ -185,7 +237,7 @@ class ChainSampler:
     def _expose_damage(self) -> None:
         """Let the cluster settle, and then rely on a node of an earlier step."""
         rng = self._rng
-        node = self._choose_earlier_node()
+        node = self._choose_earlier_node(self._after_end(0))
         actions = [self._require_for_quorum(node)]
         if "transfer" in self._kinds:
             actions += [_Action("transfer", {"targets": node})] * 2
@@ -195,8 +247,7 @@ class ChainSampler:
         reliance = rng.choice(actions)
         endings = ([reliance], [reliance], [restart], [restart, reliance], [reliance, isolation])
         for action in rng.choice(endings):
-            election = max(step.settled for step in self._steps) - self._find_last_to_end().end
-            self._add(self._after_end(election + log_uniform(rng, 0.2, 1.2)), action)
+            self._add(self._after_settling(), action)
 
     # When a step starts
 
@@ -223,12 +274,7 @@ class ChainSampler:
             )
             moments += [takeover] * 3
             moments.append(replace(takeover, trigger=self._events or self._leaders))
-        if previous.action.kind == "membership" and self._reports_members:
-            timeout = previous.action.duration + OUTAGE[1]
-            moments += [
-                _Moment(previous.end, previous.label, reaction, [MEMBER_ADDED], timeout)
-            ] * 4
-        recovery_events = self._events or sorted(self._system.capabilities.states)
+        recovery_events = self._events or self._states
         if recovery_events and last.action.duration > 1:
             follows = last.label + END_SUFFIX
             moments += [_Moment(last.end + 0.3, follows, reaction, recovery_events, 0.7)] * 2
@@ -238,6 +284,10 @@ class ChainSampler:
         last = self._find_last_to_end()
         return _Moment(last.end, last.label + END_SUFFIX, delay)
 
+    def _after_settling(self) -> _Moment:
+        election = max(step.settled for step in self._steps) - self._find_last_to_end().end
+        return self._after_end(election + log_uniform(self._rng, 0.3, 1.2))
+
     def _find_last_to_end(self) -> _Step:
         return max(self._steps, key=lambda step: step.end)
 
@@ -245,9 +295,9 @@ class ChainSampler:
 
     def _choose_action(self, moment: _Moment) -> _Action:
         rng = self._rng
-        nodes = [self._choose_leader(), self._choose_leader(), self._victim]
+        nodes = [self._choose_leader_at(moment), self._choose_leader_at(moment), self._victim]
         if moment.follows:
-            nodes.append(self._choose_earlier_node())
+            nodes.append(self._choose_earlier_node(moment))
         if moment.trigger:
             nodes += [TRIGGER_NODE] * 3
         node = rng.choice(nodes)
@@ -257,11 +307,11 @@ class ChainSampler:
         builders: list[Callable[[str], _Action]] = [self._take_away] * 6
         builders += [self._take_away_quorum, self._disconnect_clients]
         if self._steps:
-            builders += [self._restart] * 2
+            builders += [self._restart, self._restart, self._restart_without_disk]
         if "packet" in self._kinds:
             builders += [self._hold_messages] * 2
         if self._special_faults:
-            builders += [self._use_special_fault] * 5
+            builders += [self._use_special_fault] * 3
         return rng.choice(builders)(node)
 
     def _take_away(self, node: str) -> _Action:
@@ -270,7 +320,7 @@ class ChainSampler:
         kinds = ("partition", "partition", "partition", "kill", "kill", "pause", "pause")
         kind = rng.choice([kind for kind in kinds if kind in self._kinds])
         options: dict[str, Any] = {"targets": node}
-        if kind == "partition" and rng.random() < 0.25:
+        if kind == "partition" and rng.random() < 0.5:
             options["direction"] = rng.choice(("inbound", "outbound"))
         elif kind == "partition" and len(self._system.nodes) > 4 and rng.random() < 0.5:
             options["targets"] = {TOGETHER: self._fill_minority(node)}
@@ -296,8 +346,24 @@ class ChainSampler:
     def _restart(self, node: str) -> _Action:
         return _Action("kill", {"targets": node}, DOWNTIME, self._estimate_election(node))
 
+    def _restart_without_disk(self, _node: str) -> _Action:
+        losses = self._list_disk_losses(self._victim, DOWNTIME)
+        return self._rng.choice(losses) if losses else self._restart(self._victim)
+
+    def _list_disk_losses(self, node: str, downtime: float) -> list[_Action]:
+        return [
+            _Action("kill", {"targets": node, **fault.options}, downtime)
+            for name, fault in DISK_LOSSES.items()
+            if name in self._kinds and fault.name == "kill"
+        ]
+
     def _estimate_election(self, lost_node: str) -> float:
         return ELECTION_TIME if lost_node in (*self._leaders, "all") else 0
+
+    def _slow_down(self, node: str, direction: str, delay: float, duration: float) -> _Action:
+        """Delay a node's messages. Otherwise a change is over before another step can strike."""
+        options = {"targets": node, "direction": direction, "clients": False}
+        return _Action("packet", {**options, "delay": self._format(delay)}, duration)
 
     def _hold_messages(self, node: str) -> _Action:
         """Deliver the messages of one link, or of one node, an election or two late."""
@@ -318,9 +384,11 @@ class ChainSampler:
         return _Action("packet", options, log_uniform(rng, 0.2, 2), election_time)
 
     def _use_special_fault(self, _node: str) -> _Action:
+        return self._aim_fault(self._rng.choice(self._special_faults))
+
+    def _aim_fault(self, fault: ComponentSpec) -> _Action:
         """Use the fault's own targets or the victim, which are both within its declared limit."""
         rng = self._rng
-        fault = rng.choice(self._special_faults)
         options = dict(fault.options)
         if "targets" in options and rng.random() < 0.6:
             options["targets"] = self._victim
@@ -342,9 +410,26 @@ class ChainSampler:
     def _choose_leader(self) -> str:
         return self._rng.choice(self._leaders or ["one"])
 
-    def _choose_earlier_node(self) -> str:
-        """Return the target that selects the nodes of an earlier step, most often of the first."""
-        labels = [step.label for step in self._steps if "targets" in step.action.options]
+    def _choose_leader_at(self, moment: _Moment) -> str:
+        """Return a leading role, or any node during an election, when a role would select none."""
+        awaits_leader = moment.trigger == self._leaders
+        for step in self._steps:
+            is_electing = step.start <= moment.time < step.start + step.action.election_time
+            if is_electing and not awaits_leader:
+                return "one"
+        return self._choose_leader()
+
+    def _choose_earlier_node(self, moment: _Moment) -> str:
+        """Return the target that selects the nodes of an earlier step, most often of the first.
+
+        The step must have begun by the time that `moment` follows.
+        """
+        labels = []
+        for step in self._steps:
+            if "targets" in step.action.options:
+                labels.append(step.label)
+            if step.label == moment.follows:
+                break
         if not labels:
             return self._victim
         return f"nodes({self._rng.choice([labels[0], *labels])})"
@@ -359,16 +444,18 @@ class ChainSampler:
     def _add(self, moment: _Moment, action: _Action) -> None:
         self._steps.append(_Step(f"{self._name}-{len(self._steps) + 1}", moment, action))
 
-    def _to_faults(self, start_ms: float) -> list[ComponentSpec]:
+    def _to_faults(self, start: _Moment) -> list[ComponentSpec]:
         faults = []
         for step in self._steps:
             moment = step.moment
+            if not moment.follows:
+                moment = replace(start, delay=start.delay + moment.delay)
             options: dict[str, Any] = {"label": step.label, **step.action.options}
             if moment.follows:
                 options["follows"] = moment.follows
                 options["trigger_delay"] = format_ms(moment.delay * self._failover_ms)
             else:
-                options["at"] = format_ms(start_ms + moment.delay * self._failover_ms)
+                options["at"] = format_ms(moment.delay * self._failover_ms)
             if moment.trigger:
                 options["trigger"] = list(moment.trigger)
                 options["trigger_timeout"] = self._format(moment.timeout)

@@ -38,7 +38,9 @@ LATE_DUPLICATES_PROBABILITY = 0.65
 DUPLICATE_DELAYS = (*[(1, 8)] * 4, (0.05, 0.5))
 EARLY_START_PROBABILITY = 0.15
 EXTRA_FAULT_PROBABILITY = 0.25
-MAX_LASTING_FAULT_LAG = 3  # In failovers, from the end of the other faults.
+# In failovers, from the end of the other faults until only the lasting one remains.
+MAX_LASTING_FAULT_LAG = 3
+MAX_BARE_MAJORITY_LAG = 9
 
 
 class FollowUpSampler:
@@ -130,11 +132,11 @@ class FollowUpSampler:
         return sampler.sample_chains(self._sample_start(), self._time_limit)
 
     def sample_bare_majority(self) -> list[ComponentSpec]:
-        """Return a chain that leaves only a bare majority from about the time limit on."""
+        """Return a chain that starts at about the time limit, and leaves a bare majority."""
         sampler = self._create_chain_sampler()
         if sampler is None:
             return self.sample_lasting_fault()
-        lag = self._failover * (MAX_LASTING_FAULT_LAG - 1)  # The chain's length is an estimate.
+        lag = self._failover * (MAX_BARE_MAJORITY_LAG - 2)  # The chain's length is an estimate.
         return sampler.sample_bare_majority(self._time_limit + lag)
 
     def _create_chain_sampler(self) -> ChainSampler | None:
@@ -348,16 +350,19 @@ class FollowUpSampler:
         targets = self._rng.choice([*self._leaders, "all"])
         return [self._at(0, "kill", targets, 0.02 * self._failover)]
 
-    def sample_network(self) -> list[ComponentSpec]:
+    def sample_network(self, max_delay: float = 0.2) -> list[ComponentSpec]:
         """Sample the faults that last for the whole run.
 
         Slow links prolong each phase of a protocol. Late duplicates carry a message across one or
-        two elections, without blocking progress as holding the only copy would.
+        two elections, without blocking progress as holding the only copy would. `max_delay` is in
+        failovers.
         """
         rng = self._rng
         effects = list[dict[str, Any]]()
         if targets := rng.choice(("one", "all", "all", "all", "")):
-            delay = self._failover * log_uniform(rng, 0.01, 0.2) * (2 if targets == "one" else 1)
+            delay = (
+                self._failover * log_uniform(rng, 0.01, max_delay) * (2 if targets == "one" else 1)
+            )
             latency = dict.fromkeys(("delay", "jitter"), format_ms(max(1, delay)))
             effects.append({"targets": targets, **latency})
         if rng.random() < LATE_DUPLICATES_PROBABILITY:

@@ -22,10 +22,7 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.experience import Experience
-from weaklink.harness.search.random_plans.follow_up_faults import (
-    MAX_LASTING_FAULT_LAG,
-    estimate_failover_ms,
-)
+from weaklink.harness.search.random_plans.follow_up_faults import estimate_failover_ms
 
 OPERATIONS_PER_RUN = (120, 600)
 FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failover time.
@@ -119,10 +116,15 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     return try_changes(current, time_limit=time_limit, rate=rate)
 
 
-def extend_for_liveness(current: ResolvedPlan, liveness_limit: Nanos) -> ResolvedPlan:
-    """Return the plan with enough extra time to show a stall, and about as many operations."""
+def extend_for_liveness(
+    current: ResolvedPlan, liveness_limit: Nanos, lag_failovers: int
+) -> ResolvedPlan:
+    """Return the plan with enough extra time to show a stall, and about as many operations.
+
+    The stall may begin up to `lag_failovers` times the failover time after the old time limit.
+    """
     plan = current.plan
-    lag = round(estimate_failover_ms(current) * MAX_LASTING_FAULT_LAG) * MS
+    lag = round(estimate_failover_ms(current) * lag_failovers) * MS
     # A stall is measured between the invocations of two failed operations. The first may wait
     # for a free client, and the last must time out before the fault ends.
     client_timeout = infer_duration(

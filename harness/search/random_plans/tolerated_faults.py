@@ -89,6 +89,8 @@ def sample_declared_fault(
         fault = ComponentSpec(name, {"silent_wipe": True})
     elif name == MAINTENANCE and (tasks := list_maintenance_tasks(system, node or system.nodes[0])):
         fault = ComponentSpec(name, {"task": rng.choice(tasks)})
+    elif name == "membership" and len(system.nodes) == 2:  # The default would skip every removal.
+        fault = ComponentSpec(name, {"min_members": 1})
     elif name in DISK_LOSSES:
         fault = DISK_LOSSES[name]
     else:

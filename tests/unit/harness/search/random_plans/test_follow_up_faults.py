@@ -15,6 +15,7 @@ from weaklink.harness.runner.building.fault_limits import may_destroy_data
 from weaklink.harness.runner.building.plan_builder import find_plan_errors, is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
+from weaklink.harness.search.random_plans.tolerated_faults import sample_declared_fault
 
 
 @pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])
@@ -73,3 +74,31 @@ def test_chains_are_valid_and_have_three_to_six_steps(system: str, nodes: int) -
         assert len(ending[-1].options["targets"]["together"]) == nodes // 2
         lengths |= set(Counter(step.options["label"].split("-")[0] for step in chains).values())
     assert lengths == {3, 4, 5, 6}
+
+
+def test_each_chain_waits_for_the_end_of_the_one_before() -> None:
+    resolved = ResolvedPlan(load_plan({"system": "raft", "workload": "register", "nodes": 3}))
+    steps = FollowUpSampler(resolved, Random(0)).sample_chains()
+    first_steps = [step.options for step in steps if step.options["label"].endswith("-1")]
+    assert len(first_steps) > 2
+    for number, options in enumerate(first_steps[1:], 1):
+        assert options["follows"].startswith(f"chain{number}-")
+        assert options["follows"].endswith(".end")
+
+
+def test_step_selects_only_the_nodes_of_steps_that_it_has_waited_for() -> None:
+    resolved = ResolvedPlan(load_plan({"system": "raft", "workload": "register", "nodes": 3}))
+    for seed in range(100):
+        steps = [step.options for step in FollowUpSampler(resolved, Random(seed)).sample_chains()]
+        labels = [step["label"] for step in steps]
+        for step in steps:
+            if step.get("follows") in labels:
+                later = labels[labels.index(step["follows"]) + 1 :]
+                assert step.get("targets") not in [f"nodes({label})" for label in later]
+
+
+def test_membership_fault_can_remove_one_of_two_nodes() -> None:
+    system = ResolvedPlan(load_plan({"system": "raft", "workload": "register", "nodes": 2})).system
+    for seed in range(10):
+        fault = sample_declared_fault("membership", system, 300, Random(seed))
+        assert fault.options["min_members"] == 1
