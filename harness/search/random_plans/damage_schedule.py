@@ -51,7 +51,8 @@ FIRST_ROUND_PERIOD = 2
 LATER_ROUND_PERIOD = 6
 NUMBERED_FILE_TURNS = 2  # Per round. Each other kind has one.
 MAX_KINDS_PER_NODE = 3
-MIN_STEP = 3000
+STEP = 3000  # The time for a request to the cluster, and for some writes after it.
+CLEAN_RESTARTS = 2  # A busy server may skip its checkpoint at a shutdown.
 # Background tasks commonly run every 30 or 60 s.
 FIRST_ROUND_UPTIME = 35_000
 LATER_ROUND_UPTIME = 65_000
@@ -137,7 +138,7 @@ class DamageSchedule:
         self._leader = rng.choice(list_leading_roles(system) or ["one"])
         self._failover = choose_live_failover(experience) / MS
         restart_time = median_low(experience.recovery_times.restarts or (0,)) / MS
-        self._step = max(MIN_STEP, 1.5 * restart_time)
+        self._restart_time = max(STEP, restart_time)
         self._faults: list[ComponentSpec] = []
         self._now = 0.0
 
@@ -166,16 +167,16 @@ class DamageSchedule:
         intact_node = nodes[-1]
         group = replace(group, victim=victims[0])
 
-        self._now = self._step
+        self._now = STEP
         self._run_tasks(group, victims)
-        for node in victims:
-            self._add(group, "restart", targets=node)
-            self._now += self._step
-        self._now += self._step
+        for _ in range(CLEAN_RESTARTS):
+            for node in victims:
+                self._add(group, "restart", targets=node)
+            self._now += self._restart_time + STEP
 
         self._offer_leadership(group, intact_node)
         self._run_tasks(group, [intact_node])
-        self._now += self._step
+        self._now += STEP
 
         self._now += max([self._damage_node(group, node) for node in victims])
         is_first_round = _is_first_round(self._system, self._kinds)
@@ -186,7 +187,7 @@ class DamageSchedule:
         for task in list_maintenance_tasks(self._system, group.victim):
             for node in nodes:
                 self._add(group, MAINTENANCE, task=task, targets=node)
-            self._now += self._step / 2
+            self._now += STEP / 2
 
     def _offer_leadership(self, group: ReplicaGroup, node: NodeId) -> None:
         """Transfer the leadership to `node` if that is possible, and else force an election."""
@@ -195,7 +196,7 @@ class DamageSchedule:
         else:
             self._add(group, "kill", targets=self._leader, duration=self._failover)
             self._now += self._failover
-        self._now += self._step
+        self._now += STEP
 
     def _damage_node(self, group: ReplicaGroup, node: NodeId) -> float:
         """Add the damages of one node, and return the time that they take."""
@@ -204,10 +205,10 @@ class DamageSchedule:
             options: dict[str, Any] = {"targets": node, "files": damage.glob, "mode": damage.mode}
             if damage.mode == "bitflip" and _is_numbered(damage):
                 options["bits"] = self._rng.choice((10, 100))  # Much of the file may be obsolete.
-            options["at"] = self._now + index * self._step
-            options["duration"] = self._step / 10
+            options["at"] = self._now + index * self._restart_time
+            options["duration"] = STEP / 10
             self._faults.append(ComponentSpec(CORRUPT_FILE, options))
-        return len(damages) * self._step
+        return len(damages) * self._restart_time
 
     def _choose_damages(self, service: str) -> list[FileDamage]:
         """Return the least-tried damages for one node.

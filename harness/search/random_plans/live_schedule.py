@@ -53,7 +53,7 @@ STRATEGY_SHARE = 0.4  # Of the run's time, like the next one.
 ENDING_SHARE = 0.25
 MIN_FAILOVERS_PER_RUN = 12  # A shorter run gets faster faults.
 FAILOVERS_PER_BRIEF_FAULT = 8
-MIN_RESTARTS_MEASURED = 3
+MIN_MEASUREMENTS = 3
 MAX_RUNS_WITHOUT_FAILOVER = 8  # Some systems never replace their leader.
 MAX_MEASURED_OUTAGE = 12_000  # A slower failover would not slow the pace any further.
 FEATURED_FAULTS = 3  # Per run.
@@ -218,9 +218,9 @@ class LiveSchedule:
 
     def _needs_measurement(self) -> bool:
         times = self._experience.recovery_times
-        if len(times.restarts) < MIN_RESTARTS_MEASURED:
+        if len(times.restarts) < MIN_MEASUREMENTS:
             return True
-        if times.failovers or not list_leading_roles(self._system):
+        if len(times.failovers) >= MIN_MEASUREMENTS or not list_leading_roles(self._system):
             return False
         return len(self._experience.overheads_s) < MAX_RUNS_WITHOUT_FAILOVER
 
