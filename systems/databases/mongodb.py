@@ -58,6 +58,7 @@ REPLICA_SET = "weaklink"
 ROUTER = "router1"
 _MAX_VOTERS = 7
 _SET_SECTION = "replica set"  # The `settings` of the replica set's configuration.
+_ROUTER_SETTING_PREFIX = "setParameter.mongos"
 _ROLES = {1: "leader", 2: "follower"}  # By member state.
 _READY = "The replica set accepts writes."
 _REFUSE_HANDSHAKES = {  # For `failCommand`, the fail point of MongoDB's driver specifications.
@@ -213,8 +214,12 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
             )
 
     def plan_settings(self, node: NodeId) -> Iterable[ServerSetting]:
-        """Return the plan's `settings`, except for the router, which would reject most of them."""
-        return () if self._is_router(node) else super().plan_settings(node)
+        """Return the plan's `settings` for a node. The router would reject those of a server."""
+        return [
+            setting
+            for setting in super().plan_settings(node)
+            if setting.name.startswith(_ROUTER_SETTING_PREFIX) == self._is_router(node)
+        ]
 
     def startup_stages(self) -> Sequence[Collection[str]]:
         """Start the router last, because it does not listen until the config server is primary."""

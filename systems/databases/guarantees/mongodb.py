@@ -116,4 +116,6 @@ def _shorten_shutdown(guarantee: Guarantee) -> Guarantee:
         **options.get("settings", {}),
         "setParameter.shutdownTimeoutMillisForSignaledShutdown": 500,
     }
+    if options.get("shards"):
+        settings["setParameter.mongosShutdownTimeoutMillisForSignaledShutdown"] = 500
     return replace(guarantee, system_options={**options, "settings": settings})

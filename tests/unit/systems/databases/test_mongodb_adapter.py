@@ -77,7 +77,9 @@ def test_commit_fails_only_if_the_server_reports_an_abort(error: Any, at_commit:
 
 
 def test_each_part_of_a_sharded_cluster_gets_its_own_configuration() -> None:
-    system = MongoSystem(2, MongoOptions(shards=2, settings={"storage.syncPeriodSecs": 1}))
+    shutdown = "mongosShutdownTimeoutMillisForSignaledShutdown"
+    settings = {"storage.syncPeriodSecs": 1, f"setParameter.{shutdown}": 500}
+    system = MongoSystem(2, MongoOptions(shards=2, settings=dict(settings)))
     addresses = {name: NodeAddress(name, name, {"client": 1}) for name in all_node_ids(system)}
     configs = {}
     for name, node in addresses.items():
@@ -85,6 +87,7 @@ def test_each_part_of_a_sharded_cluster_gets_its_own_configuration() -> None:
         configs[name] = json.loads(text)
     assert configs["router1"]["sharding"] == {"configDB": "config/config1:1"}
     assert "storage" not in configs["router1"]
+    assert [name for name in configs if shutdown in configs[name]["setParameter"]] == ["router1"]
     assert configs["config1"]["sharding"] == {"clusterRole": "configsvr"}
     assert configs["shard-b2"]["replication"] == {"replSetName": "shard-b"}
     assert configs["shard-b2"]["storage"]["syncPeriodSecs"] == 1
