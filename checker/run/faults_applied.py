@@ -88,7 +88,7 @@ class FaultsAppliedChecker:
         nodes: Sequence[str] = (),
     ) -> None:
         self._expected_kinds = tuple(expected_kinds)
-        self._required = required
+        self.required = required
         self._requires_overlap = requires_overlap
         self._nodes = nodes
 
@@ -113,11 +113,11 @@ class FaultsAppliedChecker:
                 problem = _check_targets(kind, fault_events, others, self._nodes)
             if problem:
                 problems.append(problem)
-        if self._required and self._requires_overlap and not problems:
+        if self.required and self._requires_overlap and not problems:
             if problem := self._check_overlap(history, faults):
                 problems.append(problem)
 
-        if problems and self._required:
+        if problems and self.required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         return CheckResult(Verdict.VALID, None, data)

@@ -86,7 +86,9 @@ def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Check
         for name, checker in checkers.items()
         if name not in END_OF_RUN_CHECKS and name != EVIDENCE_CHECK
     }
-    return applicable | {"faults-applied": FaultsAppliedChecker()}
+    original = checkers.get("faults-applied")
+    required = not isinstance(original, FaultsAppliedChecker) or original.required
+    return applicable | {"faults-applied": FaultsAppliedChecker(required=required)}
 
 
 def _driver_check_results(
