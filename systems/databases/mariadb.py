@@ -29,17 +29,18 @@ from weaklink.systems.databases.database_options import MariaDbOptions
 from weaklink.systems.databases.guarantees.mysql import declare_mariadb
 
 DATABASE = "create database"  # The section of that statement's clauses.
-# The rename lets an interrupted installation start over. Some settings, such as
-# lower_case_table_names, must already apply to the installation.
+# An interrupted installation starts over. `data` cannot be replaced, because a disk may be mounted
+# there. Some settings, such as lower_case_table_names, must already apply to the installation.
 START_SCRIPT = """
 set -e
-mkdir -p tmp
-if ! test -d data/mysql; then
-  rm -rf data new
-  mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/new" --skip-test-db \\
+mkdir -p tmp data
+if test -e installing || ! test -d data/mysql; then
+  touch installing
+  find data/ -mindepth 1 -delete
+  mariadb-install-db --defaults-file=my.cnf --datadir="$PWD/data" --skip-test-db \\
     --auth-root-authentication-method=normal
-  mariadbd --defaults-file=my.cnf --datadir="$PWD/new" --bootstrap <bootstrap.sql
-  mv new data
+  mariadbd --defaults-file=my.cnf --bootstrap <bootstrap.sql
+  rm installing
 fi
 exec mariadbd --defaults-file=my.cnf
 """

@@ -16,6 +16,7 @@ from tests.support.database_guarantees import (
 )
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
 
 pytestmark = [
     pytest.mark.real,
@@ -57,5 +58,19 @@ def test_server_works_with_extreme_settings(
     settings = options | choose_settings(declared, index)
     plan = make_guarantee_plan(database, guarantee, nodes, settings)
     plan = replace(plan, hosts="namespaces", time_limit=4 * SECOND, rate=50.0, concurrency=4)
+    result = run_until_conclusive(plan, tmp_path)
+    assert result.exit_code == 0, result
+
+
+@pytest.mark.needs("system: mariadb", "disk faults (databases)")
+def test_mariadb_is_installed_on_a_mounted_disk(tmp_path: Path) -> None:
+    guarantee, nodes = next(iter(list_configurations("mariadb")))
+    plan = replace(
+        make_guarantee_plan("mariadb", guarantee, nodes, {}),
+        hosts="namespaces",
+        time_limit=4 * SECOND,
+        nemesis=(ComponentSpec("slow-disk", {"targets": "n1", "at": "1s", "duration": "1s"}),),
+        thresholds=NO_THRESHOLDS,
+    )
     result = run_until_conclusive(plan, tmp_path)
     assert result.exit_code == 0, result
