@@ -139,7 +139,7 @@ class PatroniSystem(PostgresSystem):
             SettingReason.TEST: {
                 DYNAMIC: {"ttl": 20, "loop_wait": 1, "retry_timeout": 3},  # 20 is the minimum.
                 f"{DYNAMIC}.postgresql": {"use_pg_rewind": True},
-                self.plan_section: {"wal_log_hints": "on"},
+                self.plan_section: {"wal_log_hints": "on", "deadlock_timeout": "10ms"},
             },
         }
         for reason, sections in by_reason.items():

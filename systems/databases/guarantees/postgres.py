@@ -8,7 +8,6 @@ from weaklink.harness.contracts.external_system import ExternalCapabilities
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
 from weaklink.systems.databases.database_options import PatroniOptions, PostgresOptions
 from weaklink.systems.databases.guarantees.faults import (
-    CLOCK_JUMPS,
     CLUSTER_FAULTS,
     CRASHES,
     FAILOVER_CAUSES,
@@ -65,17 +64,8 @@ def declare_postgres(
 def declare_patroni(
     capabilities: ExternalCapabilities, options: PatroniOptions, nodes: int
 ) -> ExternalCapabilities:
-    """Add the guarantee, safe settings and faults of a cluster that Patroni manages."""
-    excluded = {
-        **exclude_quorum_losses(nodes),
-        **_exclude_data_losses(options),
-        "packet": "After heavy packet loss, a standby's connection hangs until TCP times out.",
-    }
-    excluded |= dict.fromkeys(CLOCK_JUMPS, "The leader's lease expires by the wall clock.")
-    excluded |= dict.fromkeys(
-        (*POWER_FAILURES, "fill-disk"),
-        "The manual promises nothing about the files of Patroni's built-in Raft store.",
-    )
+    """Add the guarantees, safe settings and faults of a cluster that Patroni manages."""
+    excluded = exclude_quorum_losses(nodes) | _exclude_data_losses(options)
     if nodes > 1 and not all(options.dynamic.get(name) for name in _SYNCHRONOUS_MODE):
         excluded |= dict.fromkeys(
             FAILOVER_CAUSES,
@@ -88,9 +78,15 @@ def declare_patroni(
         system_options={"dynamic": _SYNCHRONOUS_MODE},
         source="https://patroni.readthedocs.io/en/latest/replication_modes.html",
     )
+    # Each snapshot still has only whole transactions.
+    snapshots = Guarantee(
+        workload="bank",
+        system_options={"dynamic": _SYNCHRONOUS_MODE, "isolation": "repeatable read"},
+        source=_ISOLATION,
+    )
     return replace(
-        declare_faults(capabilities, CLUSTER_FAULTS, excluded, {}),
-        guarantees=(durability,),
+        declare_faults(capabilities, CLUSTER_FAULTS, excluded, WALL_CLOCK_TIMERS),
+        guarantees=(durability, snapshots),
         cluster_sizes=(3,),
         safe_settings=_list_safe_settings(options, nodes),
     )
