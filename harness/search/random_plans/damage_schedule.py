@@ -95,10 +95,22 @@ def _list_damages(system: System, service: str, kinds: FileKinds) -> Iterator[Fi
     """Yield the tolerated damages. A declared glob stands for kinds that are not known yet."""
     limit = system.capabilities.tolerated_faults[CORRUPT_FILE]
     stored = sorted(kind.glob for kind in kinds.stored if kind.service == service)
+    stored = [glob for glob in stored if not any(_is_instance(glob, other) for other in stored)]
     for declared in limit.files or ("*",):
         for glob in _narrow_glob(declared, stored):
             for mode in limit.modes or ("bitflip", "truncate"):
                 yield FileDamage(glob, mode)
+
+
+def _is_instance(glob: str, other: str) -> bool:
+    """Return whether `glob` is `other` in a directory whose random name looked like a word.
+
+    >>> _is_instance("g-qbZbd/*.log", "g-*/*.log"), _is_instance("g/index-*", "g/*")
+    (True, False)
+    """
+    if glob == other or glob.count("/") != other.count("/"):
+        return False
+    return glob.rpartition("/")[2] == other.rpartition("/")[2] and fnmatchcase(glob, other)
 
 
 def _narrow_glob(declared: str, globs: Sequence[str]) -> list[str]:
