@@ -618,6 +618,9 @@ def _define_connection_class() -> Any:
         async def _close(self, status: int, do_cbs: bool = True) -> None:
             self._pending = []
             self._pending_data_size = 0
+            for subscription in self._subs.values():  # The rest of the close may be canceled.
+                if subscription._wait_for_msgs_task:
+                    subscription._wait_for_msgs_task.cancel()
             await super()._close(status, do_cbs)
 
     return DiscardingConnection

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from pathlib import Path
 from traceback import walk_tb
 from types import FrameType
 from typing import Any, TypeVar
@@ -40,15 +40,19 @@ def check_return_type(value: T, adapter: object, method: str, *allowed: type) ->
 def find_fatal_error(context: Mapping[str, Any]) -> BaseException | None:
     """Return the error with which an unhandled exception in the event loop must end the run.
 
-    If an installed library's own task ends because its connection was lost, this logs a warning
-    and returns None. Faults cause that, and the operations on that connection still fail or time
-    out. The same error in a task of Weaklink or of an adapter is a bug.
+    If an installed library's own task loses its connection, or is abandoned, this logs a warning
+    and returns None. Faults cause both, and the operations on that connection still fail or time
+    out. The same in a task of Weaklink or of an adapter is a bug.
 
     Args:
         context: The argument of the event loop's exception handler.
     """
     error: BaseException | None = context.get("exception")
     if error is None:
+        code = getattr(context["task"].get_coro(), "cr_code", None) if "task" in context else None
+        if code and _is_library_file(code.co_filename):
+            log_warning(f"a library abandoned its background task {code.co_qualname}")
+            return None
         return RuntimeError(f"{context['message']} {context.get('task', '')}".strip())
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
     is_library_task = "future" in context and bool(frames) and all(map(_is_in_library, frames))
@@ -65,9 +69,11 @@ def _is_in_library(frame: FrameType) -> bool:
     package = frame.f_globals.get("__name__", "").partition(".")[0]
     if package == "uvloop" or package in sys.stdlib_module_names:
         return True
-    directories = Path(frame.f_globals.get("__file__", "")).parts
-    is_installed = "site-packages" in directories or "dist-packages" in directories
-    return is_installed and package != "weaklink"
+    return package != "weaklink" and _is_library_file(frame.f_globals.get("__file__", ""))
+
+
+def _is_library_file(path: str) -> bool:
+    return bool(re.search(r"/(site|dist)-packages/(?!weaklink/)", path))
 
 
 class AdapterFailures:

@@ -6,7 +6,7 @@ import asyncio
 import gc
 import socket
 from collections.abc import Callable, Coroutine
-from types import FunctionType
+from types import FunctionType, SimpleNamespace
 from typing import Any
 
 import pytest
@@ -67,6 +67,11 @@ def test_unhandled_error_of_a_task(
     assert len(warnings) == int(is_ignored)
 
 
-def test_abandoned_task_is_named() -> None:
-    error = find_fatal_error({"message": "Task was destroyed", "task": "<Task read_loop>"})
-    assert "read_loop" in str(error)
+@pytest.mark.parametrize(
+    ("path", "is_ignored"),
+    [("/site-packages/nats/a.py", True), ("/site-packages/weaklink/a.py", False), ("/a.py", False)],
+)
+def test_only_a_library_may_abandon_a_task(path: str, is_ignored: bool) -> None:
+    coroutine = SimpleNamespace(cr_code=have_bug.__code__.replace(co_filename=path))
+    task = SimpleNamespace(get_coro=lambda: coroutine)
+    assert (find_fatal_error({"message": "destroyed", "task": task}) is None) == is_ignored
