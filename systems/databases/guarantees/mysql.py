@@ -92,11 +92,6 @@ def declare_mysql(
         "settings.binlog_transaction_compression": ("on",),
     }
     excluded = _exclude_data_losses(options)
-    # https://dev.mysql.com/doc/refman/8.4/en/full-disk.html
-    excluded["fill-disk"] = (
-        "The server retries a write to its binary log only once a minute, and replication may stop "
-        "until an operator restarts it."
-    )
     if nodes > 1:
         settings["settings.replica_parallel_workers"] = (1, 8)
     if str(options.settings.get("sync_binlog", 1)) != "1":
@@ -136,7 +131,6 @@ def declare_galera(
         (*MEMBER_CHANGES, "silent-wipe", "pause"),
         "A node exits by design if its state transfer is interrupted, and must be restarted.",
     )
-    excluded["fill-disk"] = "A node that cannot apply a transaction leaves until it is restarted."
     minority = FaultLimit(
         description="Only a minority may be down. Otherwise an operator may have to bootstrap the "
         "cluster again.",
@@ -155,11 +149,13 @@ def _exclude_data_losses(options: MariaDbOptions) -> dict[str, str]:
     excluded = {
         "silent-wipe": ONLY_PRIMARY,
         "corrupt-file": "InnoDB stops at a damaged page, and needs a backup to recover.",
+        "fill-disk": "The server retries a write only once a minute, and replication may stop "
+        "until an operator restarts it.",
     }
     flush = str(options.settings.get("innodb_flush_log_at_trx_commit", 1))
     if flush in ("0", "2"):
         excluded |= dict.fromkeys(
-            (*CRASHES, "fill-disk") if flush == "0" else POWER_FAILURES,
+            CRASHES if flush == "0" else POWER_FAILURES,
             f"With `innodb_flush_log_at_trx_commit: {flush}`, recent commits may be lost.",
         )
     return excluded
