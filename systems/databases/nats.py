@@ -588,9 +588,15 @@ async def _fetch_local_stream(node: NodeAddress) -> dict[str, Any] | None:
 
 async def _connect(node: NodeAddress, password: str | None = None) -> Any:
     """Connect to `node`, without automatic reconnection. A password selects the system account."""
+    is_connecting = True
 
-    async def ignore(error: Exception) -> None:
-        """Ignore a background error. Operations raise the errors that affect them."""
+    async def handle_error(error: Exception) -> None:
+        """Raise a failure to connect, which nats-py would otherwise retry for two minutes.
+
+        Later errors are ignored, because operations raise the errors that affect them.
+        """
+        if is_connecting:
+            raise error
 
     connection = _define_connection_class()()
     await connection.connect(
@@ -599,8 +605,9 @@ async def _connect(node: NodeAddress, password: str | None = None) -> Any:
         password=password,
         allow_reconnect=False,
         connect_timeout=1,
-        error_cb=ignore,
+        error_cb=handle_error,
     )
+    is_connecting = False
     return connection
 
 

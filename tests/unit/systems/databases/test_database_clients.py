@@ -186,6 +186,15 @@ def test_interrupted_nats_delivery_is_not_a_read(ending: bytes, is_complete: boo
             asyncio.run(pull())
 
 
+def test_refused_nats_connection_is_not_retried() -> None:
+    pytest.importorskip("nats")
+    with socket.socket() as closed_port:
+        closed_port.bind(("127.0.0.1", 0))
+        node = NodeAddress("n1", "127.0.0.1", {"client": closed_port.getsockname()[1]})
+        with pytest.raises(ConnectionRefusedError):
+            asyncio.run(_connect(node))
+
+
 def test_lost_nats_connection_with_unsent_data_leaves_no_task() -> None:
     pytest.importorskip("nats")
 
