@@ -113,6 +113,7 @@ class FaultInterval(Struct, frozen=True):
         groups: For a network fault with `groups`, the nodes of each group.
         holds_for: The longest time for which the fault holds a message or a sync.
         invoked_at: When the injection began, if that is known. It can take effect before `start`.
+        trigger: The event that the fault waited for and any hold, for display.
     """
 
     kind: str
@@ -131,6 +132,7 @@ class FaultInterval(Struct, frozen=True):
     groups: Sequence[Sequence[str]] = ()
     holds_for: Nanos = 0
     invoked_at: Nanos | None = None
+    trigger: str = ""
 
     @property
     def onset(self) -> Nanos:
@@ -385,6 +387,7 @@ def _make_fault_interval(
         groups=event.groups,
         holds_for=event.holds_for,
         invoked_at=event.invoked_at,
+        trigger=event.trigger + event.hold,
     )
 
 

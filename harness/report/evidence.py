@@ -104,6 +104,9 @@ def _count_faults(
     for fault in faults:
         target = describe_target(fault)
         affected = _describe_affected(fault, node_kinds)
+        if fault.trigger:
+            subject = "" if affected == target else affected
+            affected = f"{subject} when {fault.trigger}".lstrip()
         injections.setdefault((fault.name, target), []).append(affected)
     return tuple(
         FaultCount(name, target, len(texts), tuple(dict.fromkeys(filter(None, texts))))
@@ -128,7 +131,8 @@ def _describe_affected(fault: FaultInterval, node_kinds: Mapping[str, str]) -> s
 def describe_faults(faults: Sequence[FaultCount], *, brief: bool = False) -> list[str]:
     """Return a line for each fault and target, with the nodes that it affected.
 
-    A `brief` description shortens long lines, and adds up the faults by name if there are many.
+    A `brief` description shortens the long lines of repeated faults, and adds up the faults by
+    name if there are many.
 
     >>> describe_faults([FaultCount("crash", "tail", 3, ("n3", "n2"))])
     ['crash tail x3: n3; n2']
@@ -141,7 +145,9 @@ def describe_faults(faults: Sequence[FaultCount], *, brief: bool = False) -> lis
         affected = "; ".join(fault.affected)
         if affected and affected != fault.target:
             line += f": {affected}"
-        lines.append(shorten(line, MAX_BRIEF_WIDTH, placeholder=" ...") if brief else line)
+        if brief and fault.count > 1:
+            line = shorten(line, MAX_BRIEF_WIDTH, placeholder=" ...")
+        lines.append(line)
     return [sanitize_line(line) for line in lines]
 
 

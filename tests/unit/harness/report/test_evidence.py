@@ -16,7 +16,7 @@ from weaklink.harness.cli.summary import format_run_summary
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
-from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.report.evidence import collect_evidence, describe_faults
 from weaklink.harness.report.junit import write_junit_xml
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
@@ -32,6 +32,18 @@ CHECKS: dict[str, dict[str, Any]] = {
     "availability": {"skips_recovery": True},
     "lost-writes": {},
 }
+
+
+def test_brief_fault_has_its_trigger_and_hold() -> None:
+    trigger = "n3 syncs raft/snapshots/2-187-1798916090811.tmp/a-file-with-a-long-name.bin"
+    invocation = (10, "nemesis", "info", "pause", {"targets": "n3", "trigger": trigger})
+    _, completion = fault_op(
+        10, "pause", state="installed", targets=["n3"], node_held_for=4_000_000
+    )
+    evidence = collect_evidence(PLAN, build_history([invocation, completion]), {})
+    assert describe_faults(evidence.faults, brief=True) == [
+        f"pause n3 x1: when {trigger} (held for 4 ms)"
+    ]
 
 
 def test_evidence_omits_targets_that_a_fault_skipped() -> None:
