@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -96,11 +97,18 @@ def exclude_unavailable_faults(plan: Plan) -> Plan:
 
 
 def _detach_cells(plans: Sequence[Plan]) -> Iterator[Plan]:
-    """Turn the cells of a matrix into numbered plans, whose variations belong to no cell."""
+    """Turn the cells of a matrix into plans of their own, whose variations belong to no cell.
+
+    Each is named after its workload if that tells it from the other cells, and else numbered.
+    """
+    workloads = Counter((plan.name, plan.workload.name) for plan in plans)
     numbers = Counter[str]()
     for plan in plans:
         if plan.cell:
             numbers[plan.name] += 1
-            yield replace(plan, name=f"{plan.name}-{numbers[plan.name]}", cell=())
+            suffix = plan.workload.name
+            if workloads[plan.name, suffix] > 1 or not re.fullmatch(r"[\w-]+", suffix):
+                suffix = str(numbers[plan.name])
+            yield replace(plan, name=f"{plan.name}-{suffix}", cell=())
         else:
             yield plan

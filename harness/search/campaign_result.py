@@ -60,7 +60,7 @@ class CampaignResult(Struct, frozen=True):
         event_coverage: For `fuzz`, the events at which faults were injected, by system.
         matrices: For `chaos`, the result of each plan that has a matrix.
         time_use: Where the wall time went, without shrinking. None if no run was live.
-        untested_faults: For `fuzz`, lines that say which faults a server was spared, and why.
+        untested: For `fuzz`, lines that say which faults, sizes and settings no run had, and why.
     """
 
     exit_code: int
@@ -79,7 +79,7 @@ class CampaignResult(Struct, frozen=True):
     event_coverage: Mapping[str, EventCoverage] = {}
     matrices: Sequence[MatrixResult] = ()
     time_use: TimeUse | None = None
-    untested_faults: Sequence[str] = ()
+    untested: Sequence[str] = ()
 
     @property
     def passed(self) -> bool:
@@ -106,7 +106,7 @@ class CampaignResult(Struct, frozen=True):
             lines.append(f"  Reproduce: {reason.reproduce}")
         if self.time_use:
             lines.append(self.time_use.describe())
-        lines += self.untested_faults
+        lines += self.untested
         lines += [line for gap in self.gaps for line in gap.format_lines()]
         return "\n".join(lines)
 

@@ -47,6 +47,7 @@ from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
 from weaklink.harness.search.search_space import (
     describe_search_space,
+    describe_unreached,
     describe_untested_faults,
     list_searched_faults,
 )
@@ -128,6 +129,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._events = EventTracker(self.plans, self.overrides.results_dir)
         self._has_random_timing = random_timing
         self._fault_runs = Counter[str]()
+        self._used_sizes: set[int] = set()
+        self._varied_settings: set[str] = set()
         self._overlaps: dict[str, set[FaultPair]] = {plan.system.name: set() for plan in self.plans}
 
     def _select_required_plans(self) -> set[int]:
@@ -184,6 +187,9 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._events.add_run(self.plans[base_index], result)
             self._overlaps[plan.system.name] |= result.fault_overlaps
             self._fault_runs.update({name for name, _ in result.fault_overlaps})
+            if result.ops:
+                self._used_sizes.add(plan.nodes)
+                self._varied_settings.update(settings)
             if not plan.driver.deterministic:
                 system = plan.system.name
                 self._experience[system] = self._experience[system].with_run(result)
@@ -214,6 +220,10 @@ class _FuzzSource(CaseSource[CampaignResult]):
                 counts_pairs = True
                 pairs = set(combinations(sorted(tolerated), 2))
                 missing |= pairs - self._overlaps[plan.system.name]
+        applied_faults = {name for name, runs in self._fault_runs.items() if runs}
+        unreached = describe_unreached(
+            self.plans, applied_faults, self._used_sizes, self._varied_settings
+        )
         return replace(
             campaign,
             recovery_times={
@@ -221,7 +231,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
                 for plan in filter(is_paced_by_measurement, self.plans)
             },
             event_coverage=self._events.summarize(),
-            untested_faults=describe_untested_faults(self.plans),
+            untested=[*describe_untested_faults(self.plans), *unreached],
             fault_runs=dict(sorted(self._fault_runs.items())),
             missing_fault_pairs=sorted(missing) if counts_pairs else None,
         )

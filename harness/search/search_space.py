@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.fault_tolerance import PROGRAM_FAULTS
 from weaklink.harness.contracts.guarantees import SettingRange
 from weaklink.harness.contracts.nemesis import get_declared_name
-from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.components import workload_factories
 from weaklink.harness.runner.building.plan_builder import PlanBuilder, is_runnable
@@ -67,6 +67,33 @@ def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
                 names_by_reason.setdefault(reason, {})[name] = None
     return [
         f"not tested: {', '.join(names)}. {reason}" for reason, names in names_by_reason.items()
+    ]
+
+
+def describe_unreached(
+    plans: Sequence[Plan],
+    applied_faults: Collection[str],
+    used_sizes: Collection[int],
+    varied_settings: Collection[str],
+) -> list[str]:
+    """Return lines that name the faults, sizes and settings of live servers that no run had."""
+    faults: list[str] = []
+    sizes: set[int] = set()
+    settings: list[str] = []
+    for base in map(ResolvedPlan, plans):
+        if isinstance(base.system, ExternalSystem) and not base.plan.driver.deterministic:
+            faults += [name for name in list_searched_faults(base) if name not in applied_faults]
+            sizes.update(size for size in list_cluster_sizes(base) if size not in used_sizes)
+            settings += [name for name in find_safe_settings(base) if name not in varied_settings]
+    names_by_reason = {
+        "These faults took effect in no run.": faults,
+        "No run had such a cluster.": [pluralize(size, "node") for size in sorted(sizes)],
+        "No run varied these settings.": [name.removeprefix("settings.") for name in settings],
+    }
+    return [
+        f"not tested: {', '.join(dict.fromkeys(names))}. {reason}"
+        for reason, names in names_by_reason.items()
+        if names
     ]
 
 

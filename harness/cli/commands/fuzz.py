@@ -109,7 +109,7 @@ def _print_result(result: CampaignResult) -> None:
     paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
     if result.time_use:
         paragraphs.append(result.time_use.describe())
-    paragraphs += result.untested_faults
+    paragraphs += result.untested
     summary.print_totals(result.runs, paragraphs)
     for gap in result.gaps:
         echo("\n".join(gap.format_lines()), color="yellow")
