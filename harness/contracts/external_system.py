@@ -275,6 +275,7 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
         unsupported_actions: The types of nemesis actions that cannot be applied to the nodes, each
             with the reason.
         maintenance_tasks: The names of the tasks that `SupportsMaintenance` can run.
+        members_remove_themselves: Whether only a running node can be removed from the cluster.
     """
 
     reads_anywhere: bool = False
@@ -284,6 +285,7 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
     simulation: SimulationSupport = SimulationSupport.NONE
     unsupported_actions: Mapping[type, str] = {}
     maintenance_tasks: tuple[str, ...] = ()
+    members_remove_themselves: bool = False
 
 
 class NodeSettings(Struct, frozen=True, kw_only=True):

@@ -19,6 +19,11 @@ PROGRAM_FAULTS = (
     *("bump-clock", "strobe-clock", "slow-disk", "fill-disk", "lose-unsynced", "torn-write"),
     *("corrupt-file", "silent-wipe"),
 )
+STOPPED_NODE_REMOVALS = ("replace", "wipe")  # These stop a node, and then remove it.
+STOPPED_NODE_CANNOT_LEAVE = (
+    "`replace` and `wipe` stop a node before they remove it, but the request to leave goes to "
+    "that node. Send `membership.leave` to another member, or use the fault `membership`."
+)
 
 
 class FaultLimit(Struct, frozen=True, kw_only=True):

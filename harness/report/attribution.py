@@ -18,6 +18,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.history.formatting import pluralize
@@ -213,6 +214,11 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
             "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, or "
             "use fewer clients per key.",
         )
+    if outcome.has_code(GapCode.MEMBER_EXIT_UNEXPLAINED):
+        return FailureAttribution(
+            SYSTEM,
+            "A node exited, but may have done so on purpose. Look for the reason in its log.",
+        )
     if outcome.has_code(FindingCode.NOTHING_CHECKED):
         return FailureAttribution(PLAN, "The plan does not say which results are correct.")
     if check_name == "faults-applied":
@@ -300,7 +306,10 @@ def find_ruled_out_causes(
             "The checker's result was confirmed: the counterexample is still invalid when "
             "checked without the rest of the history."
         )
-    if verdicts.get("node-crashes") == Verdict.VALID:
+    has_unexplained_exit = any(
+        outcome.has_code(GapCode.MEMBER_EXIT_UNEXPLAINED) for outcome in outcomes.values()
+    )
+    if verdicts.get("node-crashes") == Verdict.VALID and not has_unexplained_exit:
         yield "No node exited unexpectedly."
 
     has_checker_crashed = any(

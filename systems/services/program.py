@@ -69,6 +69,10 @@ from weaklink.harness.contracts.external_system import (
     SupportsStartHook,
     SupportsStateDump,
 )
+from weaklink.harness.contracts.fault_tolerance import (
+    STOPPED_NODE_CANNOT_LEAVE,
+    STOPPED_NODE_REMOVALS,
+)
 from weaklink.harness.contracts.nemesis import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
@@ -201,6 +205,8 @@ class ProgramSystem(ExternalSystem):
         # Nodes can be identified by address only if each is given the address that its peers use.
         knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
         peers_have_names = re.search(r"\{(node|number)\}", options.peer_format)
+        members_remove_themselves = self._operations.asks_target_to_leave()
+        impossible_faults = STOPPED_NODE_REMOVALS if members_remove_themselves else ()
         self.capabilities = ExternalCapabilities(
             reads_anywhere=True,
             supports_relays=True,  # Nodes learn their peers' addresses from the command.
@@ -208,6 +214,8 @@ class ProgramSystem(ExternalSystem):
             has_terms=True,
             simulation=SimulationSupport.PYTHON,
             maintenance_tasks=tuple(options.maintenance),
+            members_remove_themselves=members_remove_themselves,
+            excluded_faults=dict.fromkeys(impossible_faults, STOPPED_NODE_CANNOT_LEAVE),
             enabling_options={
                 ADD_NODE: "the program's `membership`",
                 REMOVE_NODE: "the program's `membership`",

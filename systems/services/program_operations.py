@@ -102,6 +102,10 @@ class ProgramOperations:
         """Return the commands that run on a node's host."""
         return [step.command for steps in self._steps.values() for step in steps if step.node]
 
+    def asks_target_to_leave(self) -> bool:
+        """Return whether a removal sends a request to its target. A command needs only its host."""
+        return any(step.node == TARGET and not step.command for step in self._steps.get(LEAVE, ()))
+
     def find_errors(self, names: Collection[str], nodes: Sequence[NodeId]) -> Iterator[OptionError]:
         """Yield the errors in the steps. `names` are the placeholders of a node's command."""
         known = [*names, *self.captured_names]

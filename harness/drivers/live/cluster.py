@@ -389,6 +389,9 @@ class LiveCluster(ABC):
         each such node either stays up or is in a crash loop.
         """
 
+    async def restart_cut_off_nodes(self) -> None:  # noqa: B027
+        """Do nothing; a hook for testing whether nodes that exited during a fault can start."""
+
     async def wait_for_exit_reports(self) -> None:
         """Wait until each node exit that has been noticed is recorded."""
         if self._supervisor.exit_reports:

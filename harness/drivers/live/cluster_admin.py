@@ -87,7 +87,7 @@ class ClusterAdministrator:
         self._adapter_failures = adapter_failures
         self._run_in_background = run_in_background
         self._absences: dict[NodeId, _Absence] = {}
-        self._last_problems: dict[NodeId, dict[str, str]] = {}  # By node and operation.
+        self._problems: dict[NodeId, list[str]] = {}  # Of each unfinished membership change.
 
     def is_full_member(self, node: NodeId) -> bool:
         """Return False from the request for a node's removal until it has joined again."""
@@ -104,7 +104,9 @@ class ClusterAdministrator:
     def find_gaps(self) -> Iterator[Gap]:
         """Yield a gap for each node that is not known to be a full member."""
         for node in self._absences:
-            problem = "; ".join(self._last_problems.get(node, {}).values()) or "the run ended first"
+            problem = (
+                "; ".join(dict.fromkeys(self._problems.get(node, ()))) or "the run ended first"
+            )
             yield Gap(
                 GapCode.MEMBERSHIP_NOT_RESTORED,
                 f"the membership change of {node} did not finish ({problem})",
@@ -174,8 +176,8 @@ class ClusterAdministrator:
             return ok(op, await handlers[op.f](node))
         except Exception as error:
             problem = _describe_error(error)
-            if op.f not in (TRANSFER, MAINTENANCE):
-                self._last_problems.setdefault(node, {})[op.f] = f"{op.f}: {problem}"
+            if op.f not in (TRANSFER, MAINTENANCE) and not self.is_full_member(node):
+                self._problems.setdefault(node, []).append(f"{op.f}: {problem}")
             return fail(op, problem) if isinstance(error, _NotAttemptedError) else info(op, problem)
 
     async def _remove(self, node: NodeId) -> Sequence[NodeId]:
@@ -184,13 +186,17 @@ class ClusterAdministrator:
         assert isinstance(service, SupportsMembership)
         self._check_removal(node)
         was_member = self.is_full_member(node)
+        was_requested = False
         if not self.is_removed(node):
             self._absences[node] = _Absence.LEAVING
 
         async def attempt(cluster: ClusterContext) -> None:
-            nonlocal was_member
+            nonlocal was_member, was_requested
             if not was_member and not await self._poll_members(node, cluster):
                 return
+            if not was_requested:  # Afterwards, it may be down because it has left.
+                self._check_able_to_leave(node)
+            was_requested = True
             was_member = False
             self._absences[node] = _Absence.LEAVING
             await service.remove_member(node, cluster)
@@ -207,10 +213,16 @@ class ClusterAdministrator:
             raise _NotAttemptedError(f"only {running} of {len(others)} other members are running")
         if not self.is_full_member(node):
             return
+        self._check_able_to_leave(node)
         # A node that has not finished joining may have a vote, but no data.
         for other in self._list_replicas(node):
             if not (self.is_full_member(other) or self.is_removed(other)):
                 raise _NotAttemptedError(f"{other} has not finished leaving or joining")
+
+    def _check_able_to_leave(self, node: NodeId) -> None:
+        capabilities = self._system.service_of(node).capabilities
+        if capabilities.members_remove_themselves and self._nodes[node].process is None:
+            raise _NotAttemptedError(f"{node} is down, so it cannot be asked to leave")
 
     async def _prepare_join(self, node: NodeId) -> None:
         attempt = partial(self._system.service_of(node).prepare_join, node)
@@ -250,7 +262,7 @@ class ClusterAdministrator:
         await self._retry(node, prepare, timeout_s)
         await self._retry(node, confirm, service.node_settings.startup_timeout_s)
         del self._absences[node]
-        self._last_problems.pop(node, None)
+        self._problems.pop(node, None)
 
     async def _transfer(self, node: NodeId) -> NodeId:
         """Request a transfer to `node`, and return the node that became the leader."""

@@ -142,6 +142,7 @@ class LiveRun:
             await asyncio.sleep(options.cooldown / SECOND)
             await cluster.wait_until_stable()
             node_states = await cluster.collect_final_states()
+            await cluster.restart_cut_off_nodes()
             clock_span = ClockSpan(origin, time.monotonic_ns() - origin - stalled, stalled)
             metrics = {"ready_s": round(startup_s, 3), **await cluster.collect_metrics()}
             metrics |= self._cpu_load.collect_metrics()

@@ -174,6 +174,9 @@ class ExternalCluster(LiveCluster):
         self._faulty_links: dict[str, Sequence[DirectedLink]] = {}  # By the tag of the fault.
         self._unreadable_nodes: set[NodeId] = set()  # Running, but without a final state.
         self._unexplained_exits: dict[NodeId, Gap] = {}  # Of nodes that were leaving or joining.
+        # These two describe a node's latest process, so a start clears them.
+        self._absent_exits: dict[NodeId, ErrorInfo] = {}  # It exited while leaving or joining.
+        self._cut_off_exits: set[NodeId] = set()  # It exited while it may have lacked its peers.
         self._recent_commands = 0  # Those of `exec` faults, which may signal any node.
 
     async def open(self) -> None:
@@ -305,6 +308,8 @@ class ExternalCluster(LiveCluster):
         member = self._nodes[node]
         self._crash_loops.record_start(node, time.monotonic())
         self._starting_nodes.add(node)
+        self._absent_exits.pop(node, None)
+        self._cut_off_exits.discard(node)
         try:
             await self._supervisor.spawn(member, self._launcher)
             if self.system.service_of(node).implements(SupportsStartHook):
@@ -500,6 +505,8 @@ class ExternalCluster(LiveCluster):
                 await self._record_exit(node, error)
             elif error.code == ErrorCode.NODE_CRASHED:
                 self._record_absent_exit(node, error.info)
+            elif error.code == ErrorCode.NODE_START_FAILED:
+                self._absent_exits.setdefault(node, error.info)
         elif error.code == ErrorCode.NODE_CRASHED:  # A failed start reports the same exit again.
             self._add_node_failure(error.info)
             if self._decide_restart(node, exit_status):
@@ -514,15 +521,14 @@ class ExternalCluster(LiveCluster):
         if node in self._list_damaged_nodes():
             self._note_damaged_exit(node, error)
             return
+        self._absent_exits[node] = error
         is_joining = self.administrator.is_joining(node)
         message = f"{node} exited while it was {'joining' if is_joining else 'leaving'} the cluster"
         crash_report = error.fields.get("fatal_error")
         if crash_report:
             message += f": {crash_report}"
         if crash_report or (is_joining and not self._lacks_peers(self._nodes[node])):
-            remedy = f"Read {node}/node.log to see whether the exit is a defect."
-            gap = Gap(GapCode.MEMBER_EXIT_UNEXPLAINED, message, remedy)
-            self._unexplained_exits.setdefault(node, gap)
+            self._unexplained_exits.setdefault(node, _make_exit_gap(node, message, error))
         else:
             self._add_note(node, NoteCode.ABSENT_NODE_EXITED, f"{message}, which is allowed")
 
@@ -550,10 +556,12 @@ class ExternalCluster(LiveCluster):
                 self._restarter.schedule(member)
             return
 
+        is_unable_to_start = node in self._starting_nodes and not self._is_cut_off(member)
         if (
             member.process is None
             and restarts is False
             and error.code != ErrorCode.NODE_START_TIMEOUT
+            and not is_unable_to_start
         ):
             hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
             error = error.with_context(hint="\n".join(hints))
@@ -569,6 +577,40 @@ class ExternalCluster(LiveCluster):
         else:
             context = "other nodes were down or partitioned at the time"
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
+            self._cut_off_exits.add(node)
+
+    async def restart_cut_off_nodes(self) -> None:
+        """Start the nodes that exited while they were cut off, if all others are healthy now.
+
+        A node that exits again has no excuse, and fails the run. Any other outcome leaves the run
+        unknown, because of the first exit.
+        """
+        for node in sorted(self._cut_off_exits):
+            member = self._nodes[node]
+            if member.process is not None or not await self._has_healthy_peers(member):
+                continue
+            try:
+                await self.start(node)
+                self._starting_nodes.add(node)  # It may open its port before it reads its data.
+                await self._probe.wait_until_ready(member)
+            except InfrastructureError as error:
+                if error.code == ErrorCode.NODE_START_FAILED:
+                    context = "started again after all faults had ended"
+                    await self.record_node_failure(node, error.with_context(context))
+
+    async def _has_healthy_peers(self, member: ClusterMember) -> bool:
+        """Return whether no fault is active, and all other nodes are ready members."""
+        if self._has_disturbing_fault() or self._lacks_peers(member):
+            return False
+        if not all(map(self.administrator.is_full_member, self._nodes)):
+            return False
+        try:
+            for peer in self._nodes.values():
+                if peer is not member:
+                    await self._probe.wait_until_ready(peer)
+        except InfrastructureError:
+            return False
+        return True
 
     def _note_damaged_exit(self, node: NodeId, error: ErrorInfo) -> None:
         message = f"{error.message}, which is allowed after `corrupt-file`"
@@ -789,8 +831,8 @@ class ExternalCluster(LiveCluster):
         voters = [
             node for node in self._nodes if self.system.service_of(node).capabilities.has_terms
         ]
-        gaps = [*self._adapter_failures.find_gaps(voters), *self.administrator.find_gaps()]
-        gaps += self._unexplained_exits.values()
+        gaps = [*self._adapter_failures.find_gaps(voters), *self._find_exit_gaps()]
+        gaps += self.administrator.find_gaps()
         if self._has_lagging_replica():  # `convergence` reports it too, unless it is turned off.
             message = "the final reads were omitted, because a replica was still catching up"
             gaps.append(Gap(GapCode.CHECK_SKIPPED, message, "Increase `recovery_time`."))
@@ -801,6 +843,18 @@ class ExternalCluster(LiveCluster):
                 Gap(GapCode.CHECK_SKIPPED, message, "Look for the cause in the node's log.")
             )
         return tuple(gaps)
+
+    def _find_exit_gaps(self) -> list[Gap]:
+        """Return a gap for each leaving or joining node whose exit nothing explains.
+
+        If the node never ran again, only a confirmed removal or damaged files explain its exit.
+        """
+        gaps = dict(self._unexplained_exits)
+        for node, error in self._absent_exits.items():
+            if not self.administrator.is_removed(node) and node not in self._list_damaged_nodes():
+                message = f"{node} stayed down after an unfinished membership change"
+                gaps.setdefault(node, _make_exit_gap(node, message, error))
+        return list(gaps.values())
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return notes for the user about problems that did not end the run.
@@ -824,3 +878,8 @@ class ExternalCluster(LiveCluster):
             *failures,
             *(RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints),
         )
+
+
+def _make_exit_gap(node: NodeId, message: str, error: ErrorInfo) -> Gap:
+    remedy = f"Read {node}/node.log to see whether the exit is a defect."
+    return Gap(GapCode.MEMBER_EXIT_UNEXPLAINED, f"{message}: {error}", remedy)

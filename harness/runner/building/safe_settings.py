@@ -13,6 +13,10 @@ from typing import Any
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.fault_tolerance import (
+    STOPPED_NODE_CANNOT_LEAVE,
+    STOPPED_NODE_REMOVALS,
+)
 from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
 from weaklink.harness.plan.fuzz_options import NO_FUZZ_OPTIONS
 from weaklink.harness.plan.schema import SETTING_PATTERN, ComponentSpec
@@ -79,7 +83,7 @@ def explain_invalid_setting(base: ResolvedPlan, name: str, values: SafeValues) -
 
 
 def check_fuzz_options(resolved: ResolvedPlan) -> Iterator[OptionError]:
-    """Yield an error for each setting or size under a plan's `fuzz` that its system rejects."""
+    """Yield an error for each fault, setting or size under `fuzz` that the system rejects."""
     options = resolved.plan.fuzz
     if options == NO_FUZZ_OPTIONS or resolved.errors:
         return
@@ -90,6 +94,11 @@ def check_fuzz_options(resolved: ResolvedPlan) -> Iterator[OptionError]:
         yield OptionError(("fuzz",), message, OptionCode.UNSUPPORTED)
         return
 
+    if resolved.system.capabilities.members_remove_themselves:
+        for index, entry in enumerate(options.list_tolerated()):
+            if entry.fault in STOPPED_NODE_REMOVALS:
+                path = ("fuzz", "tolerated_faults", index)
+                yield OptionError(path, STOPPED_NODE_CANNOT_LEAVE, OptionCode.CONFLICT)
     for name, values in options.safe_settings.items():
         if problem := explain_invalid_setting(resolved, name, values):
             yield OptionError(("fuzz", "safe_settings", name), problem)

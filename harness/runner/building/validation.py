@@ -17,15 +17,18 @@ from weaklink.harness.base.suggestions import find_misspelling, find_suggestion
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsBackup
+from weaklink.harness.contracts.fault_tolerance import STOPPED_NODE_CANNOT_LEAVE
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import (
     CORRUPT_FILE,
     MAINTENANCE,
     QUORUM_SAFE,
+    REMOVE_NODE,
     ROLE_TARGETS,
     Backup,
     ExternalSystemAction,
     Nemesis,
+    TerminateNode,
 )
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.stdio_node import StdioSystem
@@ -473,6 +476,10 @@ def _check_target_service(
         task = options["task"]
         message = f"{name!r} has no task {task!r}: {suggest_spelling(task, tasks)}"
         yield OptionError((*path, "task"), message, OptionCode.UNKNOWN_NAME)
+    elif REMOVE_NODE in nemesis.required_operations:
+        stops_node_first = TerminateNode in nemesis.required_actions or options.get("wipe")
+        if stops_node_first and service.capabilities.members_remove_themselves:
+            yield OptionError(path, STOPPED_NODE_CANNOT_LEAVE, OptionCode.UNSUPPORTED)
 
 
 def _check_group_size(

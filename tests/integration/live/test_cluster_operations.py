@@ -96,6 +96,26 @@ def test_node_that_cannot_rejoin_makes_the_run_unknown(plan: dict[str, Any]) -> 
 
 
 @pytest.mark.real
+def test_node_that_stays_down_after_an_unconfirmed_removal_shows_its_log(
+    plan: dict[str, Any],
+) -> None:
+    system = plan["system"]
+    script = 'test -e pid && echo empty node ID && exit 1; echo $$ >pid; exec "$@"'
+    system["bootstrap_command"] = ["sh", "-c", script, "sh", *system["bootstrap_command"]]
+    system["command"] = ["sh", "-c", script, "sh", *system["command"]]
+    system["membership"]["leave"] = [
+        {"post": "/ignored", "node": "target"},
+        {"command": ["sh", "-c", "kill $(cat pid)"], "node": "target"},
+    ]
+    system["admin_timeout"] = "2s"
+    result = weaklink.run(plan)
+    assert result.exit_code == 2
+    messages = {gap.code.value: gap.message for gap in result.gaps}
+    assert "empty node ID" in messages["member-exit-unexplained"]
+    assert "n1 is down, so it cannot be asked" in messages["membership-not-restored"]
+
+
+@pytest.mark.real
 def test_crash_of_a_joining_node_is_a_violation(plan: dict[str, Any]) -> None:
     plan["system"]["membership"]["command"] = ["sh", "-c", "kill -SEGV $$"]
     assert weaklink.run(plan).results["node-crashes"].verdict == "invalid"

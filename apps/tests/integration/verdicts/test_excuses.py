@@ -21,6 +21,8 @@ def end(*_):
     eval(ending)
 if os.path.exists("ended") and "hang" in ending:
     time.sleep(999)
+if os.path.exists("ended") and "for good" in ending:
+    sys.exit("empty log")
 if node == "n1" and not os.path.exists("ended"):
     signal.signal(signal.SIGTERM, end)
     threading.Timer(3, end).start()
@@ -70,6 +72,8 @@ BRIEF = {"at": "500ms", "duration": "100ms"}
         (EXIT, "no", {"fault": "kill", "targets": "n3", **LONG}, "invalid"),
         (EXIT, "no", {"fault": "partition", "targets": "n3", **LONG}, "invalid"),
         (EXIT, "no", {"fault": "partition", "targets": "n1", **LONG}, "unknown"),
+        (f"{EXIT}  # for good", "no", {"fault": "partition", "targets": "n1", **LONG}, "invalid"),
+        (f"{EXIT}  # hang", "no", {"fault": "partition", "targets": "n1", **LONG}, "unknown"),
         (EXIT, "no", {"fault": "partition", "targets": "n1", **BRIEF}, "invalid"),
         (EXIT, "no", {"fault": "kill", "targets": {"together": ["n2", "n3"]}, **LONG}, "unknown"),
         (SEGFAULT, "no", {"fault": "partition", "targets": "n1", **LONG}, "invalid"),
@@ -108,6 +112,9 @@ def test_verdict_on_the_exit_of_a_node(
         time_limit="8s",
     )
     assert result.results["node-crashes"].verdict == verdict, result.summary
+    if "for good" in ending:
+        message = str(result.results["node-crashes"].message)
+        assert "empty log" in message and "restart: always" not in message
 
 
 @pytest.mark.linux

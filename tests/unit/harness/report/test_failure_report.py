@@ -19,6 +19,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
@@ -253,6 +254,16 @@ def test_attribution_follows_codes_and_fields(
     assert (
         report.summary and f"Likely cause: the {component}" in (tmp_path / "failure.md").read_text()
     )
+
+
+def test_unexplained_exit_of_a_member_is_not_ruled_out(tmp_path: Path) -> None:
+    results = {
+        "completeness": unknown_result(GapCode.MEMBER_EXIT_UNEXPLAINED),
+        "node-crashes": PASSED,
+    }
+    report = write_failure_report(tmp_path, results)
+    assert report.attribution.component == "system"
+    assert "No node exited" not in " ".join(report.ruled_out)
 
 
 def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:

@@ -27,6 +27,7 @@ from weaklink.harness.search.random_plans.cluster_config import list_cluster_siz
 from weaklink.harness.search.random_plans.rotation import rotate_over_plans
 from weaklink.harness.search.search_space import (
     describe_search_space,
+    describe_unreached,
     describe_untested_faults,
     list_searched_faults,
 )
@@ -218,6 +219,44 @@ def test_summary_names_the_faults_that_an_option_rules_out(fsync: str) -> None:
     plans = load_system("postgres", "workload=set", f"system.settings.fsync={fsync}").plans
     text = "\n".join(describe_untested_faults(plans))
     assert ("not tested: lose-unsynced, torn-write. Without `fsync`" in text) == (fsync == "off")
+
+
+def test_summary_names_what_no_run_had() -> None:
+    plans = [make_plan(fuzz={"cluster_sizes": [3, 5], "safe_settings": {"--cache": [1, 2]}})]
+    applied = ["partition", "kill", "pause", "restart"]
+    lines = describe_unreached(plans, applied, [3], [])
+    assert [line.partition(".")[0] for line in lines] == [
+        "not tested: packet",
+        "not tested: 5 nodes",
+        "not tested: --cache",
+    ]
+    assert not describe_unreached(plans, [*applied, "packet"], [3, 5], ["--cache"])
+
+
+def make_program_with_leave(**leave: Any) -> dict[str, Any]:
+    return {**PROGRAM, "membership": {"find": {"get": "/", "match": "{node}"}, "leave": leave}}
+
+
+@pytest.mark.parametrize("node", ["target", "contact"])
+def test_replace_is_searched_only_if_a_stopped_node_can_be_removed(node: str) -> None:
+    plan = make_plan(make_program_with_leave(put="/leave", node=node), nodes=3)
+    faults = list_searched_faults(ResolvedPlan(plan))
+    assert "membership" in faults
+    assert ("replace" in faults) == (node == "contact")
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"nemesis": ["replace"]},
+        {"nemesis": [{"fault": "kill", "wipe": True}]},
+        {"fuzz": {"tolerated_faults": ["wipe"]}},
+    ],
+)
+def test_plan_must_not_ask_a_stopped_node_to_leave(keys: dict[str, Any]) -> None:
+    make_plan(make_program_with_leave(command=["true"], node="target"), nodes=3, **keys)
+    with pytest.raises(PlanError, match="stop a node before"):
+        make_plan(make_program_with_leave(put="/leave", node="target"), nodes=3, **keys)
 
 
 def test_failure_is_not_retried_once_its_fault_is_no_longer_declared() -> None:

@@ -10,7 +10,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from weaklink.harness.contracts.external_system import ClusterContext, ExternalSystem
+from weaklink.harness.contracts.external_system import (
+    ClusterContext,
+    ExternalCapabilities,
+    ExternalSystem,
+)
 from weaklink.harness.contracts.nemesis import MAINTENANCE, REMOVE_NODE, ClusterView
 from weaklink.harness.drivers.live import cluster_admin
 from weaklink.harness.history.op import invoke
@@ -45,12 +49,19 @@ def expire_deadlines_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_admin, "time", clock)
 
 
-def remove_nodes(system: ScriptedMembers, *nodes: str) -> list[str]:
+def make_administrator(
+    system: ScriptedMembers, *stopped: str
+) -> cluster_admin.ClusterAdministrator:
     members: Any = dict.fromkeys((*system.nodes, *system.managers), Mock(is_active=lambda: True))
+    members.update(dict.fromkeys(stopped, Mock(process=None, is_active=lambda: False)))
     view = ClusterView(system.nodes, system.managers, frozenset(members), frozenset(), {})
-    administrator = cluster_admin.ClusterAdministrator(
+    return cluster_admin.ClusterAdministrator(
         system, members, Mock(), Mock(), Mock(), lambda: view, Mock(), Mock()
     )
+
+
+def remove_nodes(system: ScriptedMembers, *nodes: str) -> list[str]:
+    administrator = make_administrator(system)
     return [asyncio.run(administrator.perform(invoke(REMOVE_NODE, node))).type for node in nodes]
 
 
@@ -58,6 +69,26 @@ def test_removal_needs_three_of_the_four_other_members() -> None:
     for answers in product((True, False, None), repeat=4):
         expected = "ok" if answers.count(False) >= 3 else "info"
         assert remove_nodes(ScriptedMembers(answers), "store1") == [expected], answers
+
+
+@pytest.mark.parametrize(("removes_itself", "outcome"), [(True, "fail"), (False, "ok")])
+def test_stopped_node_is_not_asked_to_leave(removes_itself: bool, outcome: str) -> None:
+    system = ScriptedMembers((False,) * 4)
+    system.capabilities = ExternalCapabilities(members_remove_themselves=removes_itself)
+    administrator = make_administrator(system, "store1")
+    assert asyncio.run(administrator.perform(invoke(REMOVE_NODE, "store1"))).type == outcome
+    assert administrator.is_full_member("store1") == removes_itself
+
+
+def test_later_timeout_does_not_hide_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+    system = ScriptedMembers((True,) * 4)
+    errors = [OSError("refused"), TimeoutError()]
+    monkeypatch.setattr(system, "remove_member", AsyncMock(side_effect=errors))
+    administrator = make_administrator(system)
+    for _ in errors:
+        asyncio.run(administrator.perform(invoke(REMOVE_NODE, "store1")))
+    (gap,) = administrator.find_gaps()
+    assert "refused" in gap.message and "TimeoutError" in gap.message
 
 
 def test_unconfirmed_removal_blocks_the_next() -> None:
