@@ -228,6 +228,17 @@ class RaftNode(Generic[CommandT]):
         """Return the time of the last contact with a leader, or `now` on the leader itself."""
         return now if self._leader_state is not None else self._last_leader_contact
 
+    def committed_index_at(self, node: NodeId) -> int:
+        """Return the last committed index that `node` is known to store, or 0 if it is no member.
+
+        This node must be the leader.
+        """
+        assert self._leader_state is not None
+        if node == self.node_id:
+            return self.commit_index
+        progress = self._leader_state.progress.get(node)
+        return 0 if progress is None else min(progress.match_index, self.commit_index)
+
     def compact(self, index: int, chunks: tuple[bytes, ...]) -> None:
         """Replace the log up to the committed `index` with the snapshot in `chunks`."""
         self.log.compact(index)

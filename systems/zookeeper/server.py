@@ -214,13 +214,14 @@ class LeaderSessionTracker:
     A write is proposed only after the session's previous write, which preserves FIFO client order.
     Writes that arrive early are buffered.
 
-    `propose(session or client ID, request number, command)` appends a command to the Raft log.
+    `propose(session or client ID, request number, command)` appends a command to the Raft log, and
+    returns its index.
     """
 
     def __init__(
         self,
         machine: ZooKeeperStateMachine,
-        propose: Callable[[str, int, ZkCommand], object],
+        propose: Callable[[str, int, ZkCommand], int],
         now: Nanos,
     ) -> None:
         self._machine = machine
@@ -232,6 +233,8 @@ class LeaderSessionTracker:
         self._last_proposed: dict[str, tuple[int, int]] = {}
         self._out_of_order: dict[str, dict[int, ForwardedWrite]] = {}  # By prev_write_seq.
         self._proposed_connects: set[tuple[str, str, int]] = set()
+        # For each server: the log indexes of the connection requests that it cannot answer yet.
+        self._connect_backlogs: dict[str, deque[int]] = {}
 
     # --- writes
 
@@ -265,23 +268,42 @@ class LeaderSessionTracker:
 
     # --- sessions
 
-    def propose_connect(self, server: str, request: ForwardedConnect, now: Nanos) -> None:
+    def propose_connect(
+        self, server: str, request: ForwardedConnect, committed_index: int, now: Nanos
+    ) -> None:
         """Append a Raft log entry that connects a client to the server named `server`.
 
         The entry opens a new session, or moves the client's existing session to that server. A
-        duplicate `request` is ignored.
+        duplicate `request` is ignored. `committed_index` is the last committed entry that the
+        server stores.
+
+        The request is dropped if the server already awaits as many such entries as one round trip
+        can replicate. The client then retries. Without a limit, the backlog could grow until every
+        client gave up before its entry was applied. Each would then add another entry, and the
+        backlog would never shrink. The limit is per server, so that a lagging server can catch up,
+        and does not block the others.
         """
         key = (request.client, request.session, request.connection_id)
         if key in self._proposed_connects:
             return
-        self._proposed_connects.add(key)
         if request.session:
             self.touch_sessions((request.session,), now)
-            self._propose(request.session, 0, AttachSession(request.connection_id, server))
+
+        backlog = self._connect_backlogs.setdefault(server, deque())
+        while backlog and backlog[0] <= committed_index:
+            backlog.popleft()
+        limits = self._machine.limits
+        if len(backlog) >= limits.append_window * limits.append_batch:
+            return
+
+        self._proposed_connects.add(key)
+        if request.session:
+            index = self._propose(request.session, 0, AttachSession(request.connection_id, server))
         else:
-            self._propose(
+            index = self._propose(
                 request.client, request.connection_id, OpenSession(request.timeout_ms, server)
             )
+        backlog.append(index)
 
     def touch_sessions(self, session_ids: Iterable[str], now: Nanos) -> None:
         """Record that the clients of these sessions are alive."""
@@ -657,7 +679,8 @@ class ZooKeeperServer(ReplicatedService):
         elif isinstance(message, ForwardedWrite):
             self.session_tracker.propose_write(message, self.now)
         else:
-            self.session_tracker.propose_connect(source, message, self.now)
+            committed_index = self.raft.committed_index_at(source)
+            self.session_tracker.propose_connect(source, message, committed_index, self.now)
 
     def _on_touch_sessions(self, source: NodeId, message: TouchSessions) -> None:
         """On the leader, postpone the expiry of the sessions that a follower reports as alive."""

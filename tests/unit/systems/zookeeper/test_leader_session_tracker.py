@@ -6,6 +6,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.systems.raft.message import RaftEntry
+from weaklink.systems.zookeeper.limits import DEFAULT_LIMITS, ZooKeeperLimits
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     Create,
@@ -24,14 +25,18 @@ OP = Create("/a")
 class ZooKeeperLeaderFixture:
     """A leader since time 0, with sessions 0x1 and 0x2 open at n1 (timeout: 6 s)."""
 
-    def __init__(self, last_seq: int = 0) -> None:
-        self.machine = ZooKeeperStateMachine()
+    def __init__(self, last_seq: int = 0, limits: ZooKeeperLimits = DEFAULT_LIMITS) -> None:
+        self.machine = ZooKeeperStateMachine(limits=limits)
         self.log: list[tuple[str, int, Any]] = []
         for zxid in (1, 2):
             self.machine.apply(RaftEntry(1, "c", zxid, OpenSession(6000, "n1")), zxid)
         for seq in range(1, last_seq + 1):
             self.machine.apply(RaftEntry(1, "0x1", seq, SessionTxn(1, seq - 1, OP)), seq + 2)
-        self.leading = LeaderSessionTracker(self.machine, lambda *entry: self.log.append(entry), 0)
+        self.leading = LeaderSessionTracker(self.machine, self._propose, 0)
+
+    def _propose(self, client: str, seq: int, command: Any) -> int:
+        self.log.append((client, seq, command))
+        return len(self.log)
 
     def write(self, seq: int, prev: int, attach: int = 1, session: str = "0x1") -> None:
         self.leading.propose_write(ForwardedWrite(session, attach, seq, prev, OP), 0)
@@ -108,8 +113,37 @@ def test_join_is_proposed_once_per_attempt() -> None:
         ForwardedConnect("c7", "", 1, 500),
         ForwardedConnect("c0", "0x1", 4, 6000),
     ) * 2:
-        leader.leading.propose_connect("n3", join_request, 0)
+        leader.leading.propose_connect("n3", join_request, 0, 0)
     assert leader.log == [("c7", 1, OpenSession(500, "n3")), ("0x1", 0, AttachSession(4, "n3"))]
+
+
+def make_leader_with_full_backlog(server: str) -> ZooKeeperLeaderFixture:
+    leader = ZooKeeperLeaderFixture(limits=ZooKeeperLimits(append_batch=3, append_window=2))
+    for client in range(20):
+        leader.leading.propose_connect(server, ForwardedConnect(f"c{client}", "", 1, 500), 0, 0)
+    assert len(leader.log) == 6
+    return leader
+
+
+def test_dropped_connect_is_proposed_if_resent_after_the_backlog_shrinks() -> None:
+    leader = make_leader_with_full_backlog("n2")
+    for client in ("c18", "c19"):
+        request = ForwardedConnect(client, "", 1, 500)
+        leader.leading.propose_connect("n2", request, committed_index=1, now=0)
+    assert leader.log[6:] == [("c18", 1, OpenSession(500, "n2"))]
+
+
+def test_backlog_of_one_server_does_not_block_connects_at_another() -> None:
+    leader = make_leader_with_full_backlog("n2")
+    leader.leading.propose_connect("n3", ForwardedConnect("c19", "", 2, 500), 0, 0)
+    assert leader.log[-1] == ("c19", 2, OpenSession(500, "n3"))
+
+
+def test_dropped_connect_keeps_session_alive() -> None:
+    leader = make_leader_with_full_backlog("n2")
+    leader.leading.propose_connect("n2", ForwardedConnect("c", "0x1", 4, 6000), 0, 5 * SECOND)
+    leader.leading.expire_sessions(7 * SECOND)
+    assert leader.log[6:] == [("0x2", 0, ExpireSession())]
 
 
 def test_silent_session_is_expired_once_and_only_after_its_timeout() -> None:
