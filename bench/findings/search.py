@@ -1,7 +1,7 @@
 """Measure what `weaklink fuzz` finds when it is given only a system and its version.
 
     python -m bench.findings.search postgres-12.3 --seed 1 --stop-at .
-    python -m bench.findings.search ovsdb --seed 2 --random-timing --stop-at node-crashes
+    python -m bench.findings.search ovsdb --seed 2 --stop-at node-crashes
     python -m bench.findings.search etcd --seed 1
 
 A target is a built-in database or `ovsdb`, optionally with a hyphen and a version. The releases
@@ -71,7 +71,6 @@ class SearchRecord(Struct):
 
     target: str
     seed: int
-    random_timing: bool
     overrides: tuple[str, ...]
     max_time: str
     commit: str
@@ -144,7 +143,6 @@ def has_found_all(record: SearchRecord, patterns: tuple[str, ...]) -> bool:
 @click.argument("target")
 @click.option("--seed", type=int, required=True, help="The number of the search.")
 @click.option("--max-time", default="30m", show_default=True)
-@click.option("--random-timing", is_flag=True, help="Replace learned triggers with random times.")
 @click.option(
     "--stop-at",
     multiple=True,
@@ -158,7 +156,6 @@ def main(
     target: str,
     seed: int,
     max_time: str,
-    random_timing: bool,
     stop_at: tuple[str, ...],
     overrides: tuple[str, ...],
     results_dir: Path,
@@ -172,14 +169,13 @@ def main(
     commit = subprocess.check_output(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, text=True)
     started = f"{datetime.now().astimezone():%Y%m%dT%H%M%S}"
     record = SearchRecord(
-        target, seed, random_timing, overrides, max_time, commit.strip(), started, os.cpu_count()
+        target, seed, overrides, max_time, commit.strip(), started, os.cpu_count()
     )
-    timing = "random" if random_timing else "aimed"
-    directory = results_dir / f"{target}-{seed}-{timing}-{started}"
+    directory = results_dir / f"{target}-{seed}-{started}"
     options = build_options((*version, *overrides), max_time, seed * SEEDS_PER_SEARCH, 1, directory)
 
     meter = SearchMeter(record)
-    with closing(fuzz_search([system], options, random_timing=random_timing)) as search:
+    with closing(fuzz_search([system], options)) as search:
         try:
             for event in search:
                 print_event(options, event)

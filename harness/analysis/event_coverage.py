@@ -37,7 +37,7 @@ class NodeMoment(Struct, frozen=True, order=True):
 
 
 class AimedFault(Struct, frozen=True, order=True):
-    """A fault at a moment. `fault` includes any task or mode, as in "maintenance compact"."""
+    """A fault at a moment. `fault` includes any task, as in "maintenance compact"."""
 
     moment: NodeMoment
     fault: str
@@ -50,13 +50,11 @@ class EventCoverage(Struct, frozen=True):
         hit_events: The events that have triggered a fault.
         missed_events: The other events that the search knows.
         combinations: The number of distinct combinations of event, role and fault.
-        earlier_combinations: How many of those earlier campaigns had already tried.
     """
 
     hit_events: Sequence[str]
     missed_events: Sequence[str]
     combinations: int
-    earlier_combinations: int
 
 
 class RoleHistory:
@@ -78,7 +76,7 @@ class RoleHistory:
                 role = report[0] if report[0] in selectable else ""
                 self._reports.setdefault(str(op.node), []).append((op.time, role))
 
-    def find_stop(self, node: NodeId, time: Nanos) -> FaultInterval | None:
+    def _find_stop(self, node: NodeId, time: Nanos) -> FaultInterval | None:
         """Return the fault from which `node` is still recovering at `time`, if any."""
         for stop in reversed(self._stops):
             if stop.start < time <= stop.end + MAX_START_LAG and node in stop.nodes:
@@ -88,22 +86,14 @@ class RoleHistory:
                     return stop
         return None
 
-    def is_stopping(self, node: NodeId, time: Nanos) -> bool:
-        """Return whether a fault is shutting `node` down at `time`."""
-        return any(stop.onset < time <= stop.start and node in stop.nodes for stop in self._stops)
-
-    def find_role(self, node: NodeId, time: Nanos) -> str:
+    def _find_role(self, node: NodeId, time: Nanos) -> str:
         """Return the role of `node` at `time`, as in `NodeMoment`."""
-        if self.find_stop(node, time):
+        if self._find_stop(node, time):
             return STARTING
         reports = self._reports.get(node, [])
         count = bisect_right(reports, time, key=lambda report: report[0])
         return reports[count - 1][1] if count else ""
 
-    def get_service(self, node: NodeId) -> str:
-        """Return the service of `node`, or "" if the system has none."""
-        return self._services.get(node, "")
-
     def find_moment(self, event: str, node: NodeId, time: Nanos) -> NodeMoment:
         """Return `event` with the role and the service that `node` had at `time`."""
-        return NodeMoment(event, self.find_role(node, time), self.get_service(node))
+        return NodeMoment(event, self._find_role(node, time), self._services.get(node, ""))

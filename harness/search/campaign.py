@@ -63,7 +63,6 @@ from weaklink.harness.search.events import (
     ShrinkStarted,
 )
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
-from weaklink.harness.search.learning.extraction import EventCollector
 from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
 from weaklink.harness.store import campaign_stats, failure_db
@@ -472,7 +471,7 @@ class Campaign(Generic[R]):
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return []
         events = [RunFinished(task.plan, outcome), *assessment.events]
-        outcome = replace(outcome, trigger_hits=frozenset(), learned_events=None, sections=())
+        outcome = replace(outcome, trigger_hits=frozenset(), sections=())
         self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
         if task.retried_signature:
             self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)
@@ -654,9 +653,7 @@ def _execute_task(
             replay_failure=task.replays_failure,
             is_cancelable=task.is_cancelable,
         )
-        collector = EventCollector(task.plan)
-        result = run_catching_errors(task.plan, collector.attach(options))
-        return replace(result, learned_events=collector.events)
+        return run_catching_errors(task.plan, options)
     try:
         return shrink_saved_run(
             task.run_dir, task.time_limit, results_dir, accepted_failures=task.accepted_failures

@@ -61,9 +61,7 @@ class _ChaosSource(CaseSource[CampaignResult]):
             for index in self._not_run
             if self.plans[index].path != plan.path or self.plans[index].cell != plan.cell
         }
-        self._matrices.add(
-            replace(result, trigger_hits=frozenset(), learned_events=None, sections=()), plan
-        )
+        self._matrices.add(replace(result, trigger_hits=frozenset(), sections=()), plan)
         return RunAssessment(result)
 
     def list_gaps(self) -> Sequence[Gap]:

@@ -33,7 +33,6 @@ from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAsses
 from weaklink.harness.search.event_tracker import EventTracker
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.fuzz_support import get_fuzz_support
-from weaklink.harness.search.learning.aiming import randomize_timing
 from weaklink.harness.search.random_plans import (
     FULL_ROUND_PERIOD,
     ROUNDS_PER_ORDER,
@@ -77,30 +76,23 @@ _REFUSAL_CODES = frozenset(
 )
 
 
-def fuzz_search(
-    names: Sequence[str], options: CampaignOptions, *, random_timing: bool = False
-) -> Search[CampaignResult]:
+def fuzz_search(names: Sequence[str], options: CampaignOptions) -> Search[CampaignResult]:
     """Create a search that runs randomly generated plans.
 
     `names` are the base plans, or systems; see `load_base_plans`. Unknown runs are
     counted, but keep the campaign from passing only if they are a gap; see `BasePlanVerdicts`.
 
-    `random_timing` is for benchmarks: the faults that would wait for a learned event come at random
-    times instead.
-
     Raises:
         UserError: If a plan or an option is invalid, or every plan expects a failure.
     """
-    return Campaign(_FuzzSource(names, options, random_timing=random_timing), options).run()
+    return Campaign(_FuzzSource(names, options), options).run()
 
 
 class _FuzzSource(CaseSource[CampaignResult]):
     name = "fuzz"
     retention = Retention.FAILURES_AND_LIVE_LOGS
 
-    def __init__(
-        self, names: Sequence[str], options: CampaignOptions, *, random_timing: bool = False
-    ) -> None:
+    def __init__(self, names: Sequence[str], options: CampaignOptions) -> None:
         self.plans, self._notices = load_base_plans(names, options.overrides)
         if not options.executor.dask_scheduler:
             self.plans = list(map(exclude_unavailable_faults, self.plans))
@@ -126,8 +118,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         if self.overrides.time_limit is not None or "time_limit" in keys:
             self._run_length = LiveRunLength(self.plans[0].time_limit, self.plans[0].time_limit)
             self._first_run_length = self._run_length
-        self._events = EventTracker(self.plans, self.overrides.results_dir)
-        self._has_random_timing = random_timing
+        self._events = EventTracker(self.plans)
         self._fault_runs = Counter[str]()
         self._used_sizes: set[int] = set()
         self._varied_settings: set[str] = set()
@@ -157,9 +148,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
 
     def _plan_run(self, seed: int) -> PlannedRun:
         base = self.plans[choose_base_index(self.plans, seed)]
-        experience = replace(
-            self._experience[base.system.name], events=self._events.get_events(base)
-        )
+        experience = self._experience[base.system.name]
         is_first_run = self._is_search and base.name not in self._started_plans
         self._started_plans.add(base.name)
         plan = generate_plan(
@@ -170,8 +159,6 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._first_run_length if self._not_run else self._run_length,
             is_first_run=is_first_run,
         )
-        if self._has_random_timing:
-            plan = randomize_timing(plan)
         # Of the declaration, only the tolerated faults matter to a run and to its saved plan.
         plan = replace(plan, fuzz=FuzzOptions(tolerated_faults=plan.fuzz.tolerated_faults))
         return PlannedRun(plan, base_file=base.path)

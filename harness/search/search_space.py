@@ -21,7 +21,7 @@ from weaklink.harness.runner.building.safe_settings import (
     make_setting_change,
 )
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
-from weaklink.harness.search.random_plans import learns_events
+from weaklink.harness.search.random_plans import is_paced_by_measurement
 from weaklink.harness.search.random_plans.cluster_config import (
     list_cluster_sizes,
     list_fuzzable_settings,
@@ -35,7 +35,11 @@ _REQUIRED_OPTIONS = {"packet": {"loss": 0.1}}
 def describe_search_space(plans: Sequence[Plan]) -> Iterator[str]:
     """Yield the lines with which a search of these base plans starts."""
     bases = list(map(ResolvedPlan, plans))
-    servers = list(filter(learns_events, bases))
+    servers = [
+        base
+        for base in bases
+        if is_paced_by_measurement(base.plan) and isinstance(base.system, ExternalSystem)
+    ]
     searched = [name for base in servers for name in list_searched_faults(base)]
     if servers:
         yield from _describe_workloads(servers)

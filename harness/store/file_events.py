@@ -1,7 +1,8 @@
 """The record of what the nodes of a live run did to their files.
 
 A run has one if the driver option `record_file_events` is set, and its hosts can intercept system
-calls. Each event would have fired the trigger `{VERB: PATH}`.
+calls. Each event would have fired the trigger `{VERB: PATH}`. Of a node's events that differ
+only in the numbers in their paths, the record has a few per second.
 """
 
 from __future__ import annotations
@@ -37,16 +38,3 @@ def write_file_events(run_directory: Path, events: Iterable[FileEvent]) -> None:
     """Save a run's file events in order of time."""
     ordered = sorted(events, key=lambda event: event.time)
     (run_directory / FILE_EVENTS_FILE).write_bytes(msgspec.json.Encoder().encode_lines(ordered))
-
-
-def read_file_events(run_directory: Path) -> list[FileEvent]:
-    """Return a run's file events in order of time, or none if it has no valid record.
-
-    Frequent events are sampled: of a node's events that differ only in the numbers in their paths,
-    the record has a few per second.
-    """
-    try:
-        lines = (run_directory / FILE_EVENTS_FILE).read_bytes()
-        return msgspec.json.Decoder(FileEvent).decode_lines(lines)
-    except (OSError, msgspec.DecodeError):
-        return []

@@ -19,7 +19,6 @@ from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.store import campaign_stats, failure_db, matrix_record
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
-from weaklink.harness.store.learned_events import EVENTS_DIRECTORY
 from weaklink.harness.store.run_directory import (
     PLAN_FILE,
     format_directory_name,
@@ -31,7 +30,7 @@ from weaklink.harness.store.triage import FAILURES_FILE, MAX_EXAMPLES, FailureRe
 
 
 def copy_job_results(job_dir: Path, results_dir: Path) -> None:
-    """Add a job's runs, statistics, matrices, learned events and known failures to `results_dir`.
+    """Add a job's runs, statistics, matrices and known failures to `results_dir`.
 
     Raises:
         UserError: If the job's results are damaged or have a newer format.
@@ -42,10 +41,6 @@ def copy_job_results(job_dir: Path, results_dir: Path) -> None:
         ensure_inside(job_dir, path)
         text = _rename_runs(safe_read_bytes(path).decode(errors="replace"), renamed)
         write_atomic(_prepare_target(results_dir, path.relative_to(job_dir)), text)
-
-    ensure_inside(job_dir, job_dir / EVENTS_DIRECTORY)
-    for path in _walk_files(job_dir / EVENTS_DIRECTORY):
-        write_atomic(_prepare_target(results_dir, path.relative_to(job_dir)), safe_read_bytes(path))
 
     for directory in matrix_record.list_matrix_directories(job_dir):
         matrix = matrix_record.load_matrix(directory)

@@ -281,12 +281,10 @@ def save_provisional_results(run_dir: Path, result: RunResult) -> None:
 
 def serialize_result(result: RunResult) -> dict[str, Any]:
     """Convert a run's result to the JSON data of results.json, without in-memory fields."""
-    result = msgspec.structs.replace(result, learned_events=None)  # JSON cannot have its keys.
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
     for name in (
         "directory",
         "trigger_hits",
-        "learned_events",
         "sections",
         "fault_overlaps",
         "recovery_times",

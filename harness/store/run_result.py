@@ -36,7 +36,6 @@ from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause
-from weaklink.harness.store.learned_events import LearnedEvents
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
@@ -156,7 +155,6 @@ class RunResult(Struct, frozen=True):
         file_kinds: The kinds of file that a live run stored and damaged. They are not saved.
         recovery_times: How long the failovers and restarts of a live run took. It is not saved.
         trigger_hits: The event, role and fault of each triggered injection. They are not saved.
-        learned_events: What `fuzz` learns from a live run. It is not saved.
         sections: What optional packages have added. These are not saved.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
@@ -199,7 +197,6 @@ class RunResult(Struct, frozen=True):
     time_use: TimeUse | None = None
     file_kinds: FileKinds = FileKinds()
     recovery_times: RecoveryTimes = RecoveryTimes()
-    learned_events: LearnedEvents | None = None
 
     def find_section(self, section_type: type[SectionT]) -> SectionT | None:
         """Return the section of this type, or None if the result has none."""

@@ -216,8 +216,6 @@ def _format_event_coverage(system: str, coverage: EventCoverage) -> str:
         f"{pluralize(hit_count + len(missed), 'event')}, in "
         f"{pluralize(coverage.combinations, 'combination')} of event, role and fault"
     )
-    if coverage.earlier_combinations:
-        heading += f" ({coverage.combinations - coverage.earlier_combinations:,} new)"
     if not missed:
         return heading
     shown = [f"`{event}`" for event in missed[:MAX_ITEMS_SHOWN]]

@@ -187,9 +187,8 @@ class ReadinessProbe:
         hints = list(await self._network.unreachable_service_hints(member.host))
         if "no new privileges" in error.info.fields.get("log_tail", ""):  # As sudo reports it.
             hints.append(
-                "A node cannot use `sudo` while Weaklink intercepts its file operations, as `fuzz` "
-                "does by default. Add `--set driver_options.record_file_events=false`, and use no "
-                "disk faults or file triggers."
+                "A node cannot use `sudo` while Weaklink intercepts its file operations, as it "
+                "does for disk faults, file triggers and `record_file_events`."
             )
         return error.with_context(hint="\n".join(hints))
 

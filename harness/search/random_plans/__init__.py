@@ -22,7 +22,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids, is_import_path
 from weaklink.harness.plan.schema import (
@@ -36,7 +35,6 @@ from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import flatten_options
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
-from weaklink.harness.search.random_plans.aimed_schedule import AimedSchedule
 from weaklink.harness.search.random_plans.busy_sessions import (
     make_sessions_busy,
     supports_busy_sessions,
@@ -59,6 +57,7 @@ from weaklink.harness.search.random_plans.follow_up_faults import (
     MAX_LASTING_FAULT_LAG,
     FollowUpSampler,
 )
+from weaklink.harness.search.random_plans.live_schedule import LiveSchedule
 from weaklink.harness.search.random_plans.live_targets import MIN_SIZE_WITH_MINORITY
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.harness.search.random_plans.run_size import (
@@ -89,7 +88,6 @@ class FuzzStrategy(Enum):
     BUSY_SESSIONS = auto()  # Disturb only the links of a few busy ZooKeeper clients.
     HIGH_LOAD = auto()  # Send many requests, with few faults to interrupt them.
     TWO_GROUPS = auto()  # Disturb one shard or service while many requests wait for another.
-    AIMED = auto()  # Inject faults at the least-tried of the events that earlier runs showed.
 
 
 # These strategies are paced by the failover time, in simulated and in live runs.
@@ -115,7 +113,6 @@ SIM_STRATEGY_WEIGHTS = {
     FuzzStrategy.COMBINATION: 3,
 }
 BUSY_SESSIONS_WEIGHT = 5  # In addition, where that strategy applies.
-AIMED_WEIGHT = 3  # Each other live strategy has one turn.
 # The fraction of simulated runs that end with one long fault, during which progress is required.
 LIVENESS_PHASE_PROBABILITY = 0.1
 BARE_MAJORITY_PROBABILITY = 0.5  # The same for runs with chains, where that fault ends a chain.
@@ -227,8 +224,6 @@ def generate_plan(
     options = current.plan.driver_options
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
         options = {"schedule_depth": rng.choice((1, 2, 2, 2, 3)), **options}
-    if learns_events(current):
-        options = {"record_file_events": True, **options}
     current = current.with_changes(driver_options=options)
     if driver is DriverKind.SIM:
         current = current.with_changes(driver_options={**RESEED_OPTIONS, **options})
@@ -268,11 +263,6 @@ def _choose_length(
 def is_paced_by_measurement(plan: Plan) -> bool:
     """Return whether the plans generated from `plan` depend on the measured failover time."""
     return not plan.driver.deterministic and plan.kind == STANDARD_KIND
-
-
-def learns_events(resolved: ResolvedPlan) -> bool:
-    """Return whether `fuzz` learns events from the logs and files of this plan's runs."""
-    return is_paced_by_measurement(resolved.plan) and isinstance(resolved.system, ExternalSystem)
 
 
 def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, SettingValue]:
@@ -336,8 +326,6 @@ def _choose_live_strategy(base: Plan, current: ResolvedPlan, turn: int) -> FuzzS
     strategies = [*FAILOVER_STRATEGIES, FuzzStrategy.HIGH_LOAD]
     if len(all_node_ids(current.system)) == 1:  # Isolating the only node just stops the test.
         strategies[strategies.index(FuzzStrategy.ISOLATE_NODE)] = FuzzStrategy.HIGH_LOAD
-    if learns_events(current):
-        strategies += [FuzzStrategy.AIMED] * AIMED_WEIGHT
     if len(current.system.capabilities.shard_services) > 1:
         strategies += [FuzzStrategy.TWO_GROUPS] * len(strategies)
     elif len(current.system.services) > 1:
@@ -399,10 +387,8 @@ def _add_live_faults(
         return _add_valid_faults(current, chain.sample_two_group_run()).plan
     if strategy is FuzzStrategy.HIGH_LOAD:
         current = raise_load(current)
-    schedule = AimedSchedule(current, base.nemesis, experience, turn, rng)
-    if strategy is FuzzStrategy.AIMED:
-        faults = schedule.sample_aimed_run()
-    elif strategy in FAILOVER_STRATEGIES:
+    schedule = LiveSchedule(current, base.nemesis, experience, turn, rng)
+    if strategy in FAILOVER_STRATEGIES:
         faults = schedule.sample_run(FAILOVER_STRATEGIES[strategy])
     else:
         faults = schedule.sample_few_faults()

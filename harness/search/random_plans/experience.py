@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from statistics import median_low
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.file_kinds import FileKinds
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.store.learned_events import LearnedEvents
 from weaklink.harness.store.run_result import RunResult
 
 MAX_SAMPLES = 50  # Only the latest count, because the load on the machine changes.
@@ -23,14 +22,12 @@ class Experience(Struct, frozen=True, kw_only=True):
 
     Attributes:
         recovery_times: The latest failovers and restarts.
-        events: The system's events, also from earlier campaigns.
         overheads_s: The time that each of the latest runs spent outside its workload.
         file_kinds: The kinds of file that the nodes store, and the damage that they have had.
         applied_faults: The declared names of the faults that have taken effect.
     """
 
     recovery_times: RecoveryTimes = RecoveryTimes()
-    events: LearnedEvents = field(default_factory=LearnedEvents)
     overheads_s: tuple[float, ...] = ()
     file_kinds: FileKinds = FileKinds()
     applied_faults: frozenset[str] = frozenset()

@@ -20,16 +20,9 @@ from typing import Any
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
-from weaklink.harness.contracts.nemesis import (
-    CORRUPT_FILE,
-    MAINTENANCE,
-    ROLE_TARGETS,
-    get_declared_name,
-)
+from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE, get_declared_name
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.search.learning.aiming import AimChooser
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
@@ -48,6 +41,7 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_maintenance_tasks,
     sample_declared_fault,
 )
+from weaklink.nemesis.target import TOGETHER
 
 STRATEGY_SHARE = 0.4  # Of the run's time, like the next one.
 ENDING_SHARE = 0.25
@@ -184,6 +178,8 @@ class LiveSchedule:
             scenarios.append(self._crash_after_catching_up)
             if "slow-disk" in self._tolerated:
                 scenarios.append(self._fail_over_with_disk_backlog)
+        if any(len(group.nodes) >= MIN_SIZE_WITH_MINORITY for group in self._groups):
+            scenarios.append(self._hand_over_between_majorities)
         self._rng.shuffle(scenarios)
 
         if self._needs_measurement():
@@ -265,6 +261,32 @@ class LiveSchedule:
         self._add(group, kind, crash_time, outage, targets=self._leader)
         return crash_time + outage
 
+    def _hand_over_between_majorities(self, group: ReplicaGroup) -> float:
+        """Crash the only nodes that two successive majorities share, while they catch up.
+
+        In a healthy cluster, the leader repairs whatever a crash has done to a follower. Here, one
+        minority falls behind, and returns when another leaves. After its crash, it loses the nodes
+        from which it was catching up, and has to form a majority with the other minority.
+        """
+        if len(group.nodes) < MIN_SIZE_WITH_MINORITY:
+            return 0
+        nodes = self._rng.sample(group.nodes, len(group.nodes))
+        size = (len(nodes) - 1) // 2
+        lagging = {TOGETHER: nodes[:size]}
+        absent = {TOGETHER: nodes[size : 2 * size]}
+        sources = {TOGETHER: nodes[2 * size :]}
+
+        return_time = self._sample_failovers(1.5, 2.5)
+        leave_time = return_time - self._failover / 2
+        crash_time = return_time + self._sample_failovers(0.3, 2)
+        outage = self._sample_failovers(2, 3)
+        crash = self._choose_kind("kill", *POWER_FAILURES)
+        self._add(group, self._choose_kind("kill", "partition"), 0, return_time, targets=lagging)
+        self._add(group, "partition", leave_time, crash_time - leave_time, targets=absent)
+        self._add(group, crash, crash_time, self._failover / 4, targets=lagging)
+        self._add(group, "partition", crash_time, outage, targets=sources)
+        return crash_time + outage
+
     def _fail_over_with_disk_backlog(self, group: ReplicaGroup) -> float:
         """Change leaders while a node's disk is behind its memory, and later restart it."""
         node = self._rng.choice(group.nodes)
@@ -341,41 +363,6 @@ class LiveSchedule:
 
     def _sample_declared(self, name: str, group: ReplicaGroup) -> ComponentSpec:
         return sample_declared_fault(name, self._system, self._failover, self._rng, group.victim)
-
-    def _create_chooser(self) -> AimChooser:
-        events = self._experience.events
-        services = {moment.service for moment in events.list_moments()}
-        faults = {
-            group.service: self._list_labels(group)
-            for group in self._groups
-            if group.service in services
-        }
-        absent_roles = set(ROLE_TARGETS) - self._system.roles
-        if all(len(group.nodes) == 1 for group in self._groups):
-            absent_roles.add("follower")
-        return AimChooser(events, faults, self._rng, absent_roles)
-
-    def _list_labels(self, group: ReplicaGroup) -> list[str]:
-        """Return the faults that are valid for `group`, with one entry for each maintenance task.
-
-        An invalid fault never runs, so it would remain the least tried, and take every turn.
-        """
-        labels = []
-        for name in sorted(self._tolerated):
-            if name == MAINTENANCE:
-                tasks = list_maintenance_tasks(self._system, group.victim)
-                labels += [f"{name} {task}" for task in tasks]
-                continue
-            sample = self._sample_declared(name, group)
-            sample = ComponentSpec(sample.name, {**sample.options, "targets": group.victim})
-            fault = fit_fault(sample, group, self._system, self._tolerated)
-            if fault and is_runnable(self._resolved.with_changes(nemesis=(fault,))):
-                labels.append(name)
-        return labels
-
-    def _sample_labeled(self, label: str, group: ReplicaGroup) -> ComponentSpec:
-        name, _, task = label.partition(" ")
-        return ComponentSpec(name, {"task": task}) if task else self._sample_declared(name, group)
 
     def _add(
         self, group: ReplicaGroup, name: str, offset: float, duration: float, **options: Any

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
@@ -28,7 +29,7 @@ from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker import extract_applied_faults
-from weaklink.harness.store.file_events import FILE_EVENTS_FILE, read_file_events
+from weaklink.harness.store.file_events import FILE_EVENTS_FILE, FileEvent
 
 UNAVAILABLE = seccomp.explain_unholdable()
 pytestmark = pytest.mark.skipif(bool(UNAVAILABLE), reason=UNAVAILABLE)
@@ -246,7 +247,8 @@ def test_node_continues_if_its_fault_is_late(tmp_path, monkeypatch):
 
 def test_run_records_each_kind_of_operation(tmp_path):
     StoreRun(tmp_path, record_file_events=True)
-    events = read_file_events(next(tmp_path.rglob(FILE_EVENTS_FILE)).parent)
+    record = next(tmp_path.rglob(FILE_EVENTS_FILE)).read_bytes()
+    events = msgspec.json.Decoder(FileEvent).decode_lines(record)
     assert [(event.node, event.verb, event.path) for event in events[:4]] == [
         ("n1", "creates", "a.tmp"),
         ("n1", "syncs", "a.tmp"),
