@@ -16,7 +16,7 @@ A completion's `position` is the log index of the entry, or of the state that wa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush
 from random import Random
 from typing import Annotated, Any, Generic, Literal, TypeVar
@@ -154,6 +154,10 @@ class RaftOptions(RaftLimits):
     drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
     cached_results: Capacity = MAX_CACHED_RESULTS
     bug: str | UnsetType = UNSET
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if the timeouts conflict."""
+        return RaftTimeouts(self.election_timeout, self.heartbeat).find_errors()
 
 
 class RaftStore(StateMachineSystem):

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.options import OptionCode, OptionError
 
 ELECTION_TIMER = "election"
 HEARTBEAT_TIMER = "heartbeat"
@@ -28,3 +31,9 @@ class RaftTimeouts(Struct, frozen=True):
     def leader_stickiness(self) -> Nanos:
         """How long after hearing from a leader a voter votes for no other node."""
         return self.election * 4 // 5
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if followers would depose a healthy leader (Raft paper, 5.6)."""
+        if self.heartbeat >= self.election:
+            message = "must be shorter than `election_timeout`, or no leader can stay in office"
+            yield OptionError(("heartbeat",), message, OptionCode.CONFLICT)

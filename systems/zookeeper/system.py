@@ -46,6 +46,7 @@ the value opened, moved, closed or expired.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from random import Random
 from typing import Annotated, Literal
 
@@ -53,7 +54,7 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.options import Period
+from weaklink.harness.base.options import OptionError, Period
 from weaklink.harness.contracts.client_protocol import ProtocolAdapter
 from weaklink.harness.contracts.fault_tolerance import LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
@@ -141,6 +142,10 @@ class ZooKeeperOptions(ZooKeeperLimits):
     spares: Annotated[int, Meta(ge=0)] = 0
     tree_limit: Annotated[int, Meta(ge=0)] = DEFAULT_MAX_TREE_BYTES
     bug: str | UnsetType = UNSET
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if the timeouts conflict."""
+        return RaftTimeouts(self.election_timeout, self.heartbeat).find_errors()
 
 
 class BundledZooKeeper(StateMachineSystem):

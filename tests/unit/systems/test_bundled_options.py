@@ -27,6 +27,8 @@ def build_bundled_system(name: str, options: dict[str, Any]) -> object:
         ("toy", {"bug": "refuse", "timeout": "0s"}, ["bug", "timeout"]),
         ("raft", {"read_mode": "leese", "drift": 1.0}, ["read_mode", "drift"]),
         ("raft", {"heartbeat": "1us", "keep_log": 1}, ["heartbeat", "keep_log"]),
+        ("raft", {"election_timeout": "64ms", "heartbeat": "133ms"}, ["heartbeat"]),
+        ("zookeeper", {"election_timeout": "60ms"}, ["heartbeat"]),
         ("raft", {"spares": 3}, ["spares"]),
         ("zookeeper", {"spares": 3}, ["spares"]),
         ("zookeeper", {"read_mode": "index", "spares": -1}, ["read_mode", "spares"]),
