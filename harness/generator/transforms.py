@@ -260,7 +260,7 @@ class RetryGenerator(Struct, frozen=True):
             awaited = (
                 queued
                 for queued in self.queue
-                if queued.remaining > 0 or queued.op.node != event.node
+                if queued.first_sent is None or queued.op.node != event.node
             )
             return replace(self, queue=tuple(awaited))
         attempt = self.pending.get(event.process)
@@ -287,8 +287,8 @@ def retry(
     """Emit each of `ops`, retrying after `backoff` nanoseconds until it completes ok.
 
     Each op is attempted `max_attempts` times. If its node does not answer, it is then repeated once
-    a second, until `answer_timeout` nanoseconds have passed since its first attempt, or the driver
-    reports that the node will not return.
+    a second, until `answer_timeout` nanoseconds have passed since its first attempt. An op is
+    not retried once the driver reports that its node will not return.
     """
     queue = tuple(RetryAttempt(0, i, max_attempts, op) for i, op in enumerate(ops))
     return RetryGenerator(backoff, queue, answer_timeout=answer_timeout)

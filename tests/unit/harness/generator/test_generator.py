@@ -261,12 +261,12 @@ def test_retry_waits_only_for_a_node_that_does_not_answer(error, attempts):
     assert len(get_invocations(history)) == attempts
 
 
-def test_retry_drops_only_the_additional_attempts_for_a_lost_node():
-    additional = RetryAttempt(0, 0, 0, invoke("read", node="n1"))
+def test_retry_makes_only_first_attempts_at_a_lost_node():
+    additional = RetryAttempt(0, 0, 2, invoke("read", node="n1"), first_sent=0)
     kept = (
         RetryAttempt(0, 1, 1, invoke("read", node="n1")),
-        RetryAttempt(0, 2, 0, invoke("read", node="n2")),
-        RetryAttempt(0, 3, 0, invoke("txn")),
+        RetryAttempt(0, 2, 0, invoke("read", node="n2"), first_sent=0),
+        RetryAttempt(0, 3, 0, invoke("txn"), first_sent=0),
     )
     reads = RetryGenerator(MS, (additional, *kept), answer_timeout=4000 * MS)
     assert reads.update(None, observation("state", NODE_LOST, node="n1")).queue == kept
