@@ -1,7 +1,7 @@
 """Lay out a live run that damages files, and choose the files and the runs.
 
 Damage outlasts its fault, and most other faults would hide it: a node that is restarted, wiped or
-left behind may replace the file. It therefore gets runs of its own, which have five stages:
+left behind may replace the file. It therefore gets separate runs, which have five stages:
 
 1. The *victims*, a minority of each replica group, run the maintenance tasks and restart cleanly.
    That writes checkpoints and trims logs, so recovery cannot rebuild a file from the log.

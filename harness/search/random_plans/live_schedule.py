@@ -90,7 +90,7 @@ class LiveSchedule:
         self._groups = list_replica_groups(system, rng)
         self._reconfigurations = [fault for fault in base_faults if fault.name in RECONFIGURATIONS]
         self._tolerated = dict(find_tolerated_faults(system, self._reconfigurations))
-        self._tolerated.pop(CORRUPT_FILE, None)  # It has runs of its own.
+        self._tolerated.pop(CORRUPT_FILE, None)  # It has separate runs.
         self._faults: list[ComponentSpec] = []
         self._now = 0.0  # The start of the current episode.
         self._end = self._length  # When the current part of the run ends.
