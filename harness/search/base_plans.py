@@ -97,7 +97,7 @@ def exclude_unavailable_faults(plan: Plan) -> Plan:
 
 
 def _detach_cells(plans: Sequence[Plan]) -> Iterator[Plan]:
-    """Turn the cells of a matrix into plans of their own, whose variations belong to no cell.
+    """Turn the cells of a matrix into separate plans, whose variations belong to no cell.
 
     Each is named after its workload if that tells it from the other cells, and else numbered.
     """
