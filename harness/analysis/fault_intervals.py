@@ -6,6 +6,7 @@ import sys
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
@@ -157,8 +158,18 @@ class FaultInterval(Struct, frozen=True):
         return get_fault_name(self.kind, self.f, self.package)
 
 
+# The checks and the summary of one run ask for these dozens of times.
+_EVENTS_BY_HISTORY = WeakKeyDictionary[History, list[NemesisEvent]]()
+
+
 def nemesis_events(history: History) -> list[NemesisEvent]:
     """Return the nemesis operations of a history as events, in invocation order."""
+    if history not in _EVENTS_BY_HISTORY:
+        _EVENTS_BY_HISTORY[history] = _parse_nemesis_events(history)
+    return list(_EVENTS_BY_HISTORY[history])
+
+
+def _parse_nemesis_events(history: History) -> list[NemesisEvent]:
     events = []
     for i in history.fault_positions:
         j = history.partner[i]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Generator, Mapping, Sequence
+from functools import lru_cache
 from random import Random
 from typing import Any, Protocol, get_args
 
@@ -754,6 +755,7 @@ def get_declared_name(name: str, options: Mapping[str, Any]) -> str:
     return FAULT_ALIASES.get(name, name)
 
 
+@lru_cache(maxsize=256)
 def find_fault_kind(f: str) -> FaultKind | None:
     """Return the kind of fault that the nemesis operation `f` starts or ends, if any."""
     return next((kind for kind in FAULT_KINDS if f in kind.start_ops or f in kind.end_ops), None)

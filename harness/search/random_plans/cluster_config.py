@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from math import floor, inf
 from random import Random
 from typing import Any
@@ -338,21 +338,21 @@ def _vary_system_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
     if is_import_path(plan.system.name):
         return current
     workload = current.workload
-    same_checkers = [
-        other
-        for other in plans
-        if build_plan_workload(other).checkers.keys() == workload.checkers.keys()
-    ]
     names = {name for other in plans for name in other.system.options}
     for name in sorted(names):
         is_set = name in plan.system.options or name in workload.system_options
         if rng.random() < (0.25 if is_set else 0.8):  # The plan was written for its own options.
-            donors = [other.system.options for other in (same_checkers if is_set else plans)]
+            donor_plans = _select_plans_with_checkers(plans, workload.checkers) if is_set else plans
+            donors = [other.system.options for other in donor_plans]
             donor_by_value = {repr(options.get(name)): options for options in donors}
             donor = rng.choice(list(donor_by_value.values()))
             current = _copy_system_option(current, name, donor)
             plan = current.plan
     return current
+
+
+def _select_plans_with_checkers(plans: Sequence[Plan], names: Collection[str]) -> list[Plan]:
+    return [plan for plan in plans if build_plan_workload(plan).checkers.keys() == set(names)]
 
 
 def _vary_options_with_few_managers(
