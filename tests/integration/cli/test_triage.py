@@ -101,6 +101,8 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 40)
     monkeypatch.setattr("weaklink.harness.search.campaign.time", clock)
     monkeypatch.setattr("secrets.randbelow", lambda _: next(seeds))
+    # The shrinker uses the real clock, so its result would depend on the machine's speed.
+    monkeypatch.setattr("weaklink.harness.search.time_budget.SHRINK_TIME_FRACTION", -1)
     for bugs in BUGS_PER_SESSION:
         write_project(tmp_path, bugs)
         try:
