@@ -48,6 +48,7 @@ from weaklink.harness.search.shrinker import (
     shrink_run,
     shrink_schedule_choices,
 )
+from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     CHOICES_FILE,
@@ -135,6 +136,12 @@ class ShrinkOutcome(Struct, frozen=True):
 
     exit_code: int
     shrunk: ShrinkResult | None = None
+
+
+def choose_time_limit(run_dir: Path) -> Nanos:
+    """Return the time that a campaign would allow for shrinking a saved run."""
+    plan = build.load_built_plan(run_dir / "plan.yaml", warns=False).plan
+    return MAX_SHRINK_TIME_S[plan_info.driver_kind(plan).capabilities.mode] * SECOND
 
 
 def shrink_search(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Search[ShrinkOutcome]:
@@ -458,8 +465,8 @@ def _format_size(fault_count: int, op_count: int) -> str:
 class _TrialRunner:
     """The shrinker's test function: runs candidate plans and looks for the original failure.
 
-    A run with more faults or operations than the original is rejected. This can happen because
-    clients complete more operations when a fault is removed.
+    A run that is larger than the original is rejected. This can happen because clients complete
+    more operations when a fault is removed.
 
     `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time of
     each trial run. A live trial is repeated only while `has_time_left` returns True.

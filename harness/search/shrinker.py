@@ -18,12 +18,14 @@ excerpts of the fault schedule, which cost the least and gain the most.
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import accumulate, pairwise
 from math import inf, prod
 from operator import mul
+from posixpath import basename, dirname, join
 from random import Random
 from typing import Any
 
@@ -86,7 +88,7 @@ TRIGGER_SLACK = SECOND // 2  # How much earlier the trigger of a follow-up fault
 TIME_PHASE_END = 0.3  # The fraction of the budget at which step 2 ends.
 FAULT_PHASE_END = 0.5  # The fraction at which step 3 ends.
 LIVE_MARGIN = 3 * SECOND  # The workload that a live run keeps around its faults and its failure.
-FAULTS_BEFORE_DAMAGE = 4  # How many are kept at first, because they may have written the files.
+SEGMENT_NUMBER = re.compile(r"\b0*\d{1,2}\b")  # A short run fills fewer than a hundred.
 RECENT_FAULTS = 3  # How many of the faults before a live failure are tried first.
 
 
@@ -122,9 +124,15 @@ class FailingRun(Struct, frozen=True):
         return (self.fault_count + 1) * (op_count + 20)
 
     def can_shrink_to(self, fault_count: int, op_count: int) -> bool:
-        """Return whether a run with these counts is no larger than this one."""
-        has_more_ops = op_count > self.op_count and not self.depends_on_load
-        return fault_count <= self.fault_count and not has_more_ops
+        """Return whether a run with these counts is no larger than this one.
+
+        The operations of a live run do not count, because they vary with the machine's load.
+        """
+        if fault_count > self.fault_count:
+            return False
+        if self.depends_on_load or not self.plan.driver.deterministic:
+            return True
+        return op_count <= self.op_count
 
 
 # Runs a plan. Returns None if the run does not reproduce the failure.
@@ -171,8 +179,8 @@ def shrink_run(
 ) -> FailingRun:
     """Return the smallest failing run that is found within the time budget.
 
-    The result has no more faults than `original`, and no more operations unless the failure
-    depends on the load. It is `original` itself if no candidate reproduced the failure.
+    The result is no larger than `original`, as `FailingRun.can_shrink_to` defines. It is
+    `original` itself if no candidate reproduced the failure.
     `budget_used` returns the fraction of the budget that has been spent.
     """
     plan = replace(
@@ -278,14 +286,17 @@ class _Shrinker:
         """Narrow a live run down to a few faults. The plan of `timed_run` lists those applied."""
         plan = _truncate_after_failure(timed_run, LIVE_MARGIN) or timed_run.plan
         excerpts = _list_excerpts(plan)
-        # Clients complete more operations without faults, so that run must be shorter.
         half_length = max(MIN_TIME_LIMIT, timed_run.plan.time_limit // 2)
         fault_free = replace(plan, nemesis=(), time_limit=min(plan.time_limit, half_length))
-        candidates = _list_damage_excerpts(plan, timed_run.op_count)
+        candidates = _list_damage_excerpts(plan, timed_run)
         candidates += [*excerpts[:1], fault_free, *excerpts[1:], plan]
         while self.try_plans(*candidates) and self._budget_used() < 1:
             plan = _truncate_after_failure(self.best, LIVE_MARGIN) or self.best.plan
-            candidates = _list_damage_excerpts(plan, self.best.op_count) + _list_excerpts(plan)
+            candidates = [
+                candidate
+                for candidate in _list_damage_excerpts(plan, self.best) + _list_excerpts(plan)
+                if hash(repr(candidate)) not in self._tried
+            ]
 
     def try_explicit_ops(self) -> None:
         """Try to reproduce the failure with a fixed list of operations instead of random ones.
@@ -329,26 +340,32 @@ class _Shrinker:
             misses[shrink_pass] = 0 if self.try_plans(plan) else misses[shrink_pass] + 1
 
 
-def _list_damage_excerpts(plan: Plan, op_count: int) -> list[Plan]:
-    """Return plans with the damage to files and the faults around it, or with the damage alone.
+def _list_damage_excerpts(plan: Plan, run: FailingRun) -> list[Plan]:
+    """Return plans that have only the faults of one damaged node, until its last damage.
 
-    No heal undoes such damage, so it is the first suspect. The files must have data, so each plan
-    keeps as much of the earlier workload as fits into `op_count` operations.
+    No heal undoes damage to a file, so it is the first suspect. The earlier faults of its node may
+    have written the file. Each plan comes twice: it ends after the damage, or it leaves the node
+    as long as before to act on it. The nodes in the counterexample of `run` come first.
     """
     faults = sorted(plan.nemesis, key=_fault_start)
-    damages = [fault for fault in faults if fault.name == CORRUPT_FILE]
-    if not damages:
-        return []
-    first = max(0, faults.index(damages[0]) - FAULTS_BEFORE_DAMAGE)
-    rate = plan.resolve_rate(ResolvedPlan(plan).workload.rate)
-    max_length = round(0.9 * op_count / rate * SECOND)
+    suspects = [run.history.calls[index].served_by for index in run.counterexample]
+    last_damages = {
+        repr(get_targets(fault.options)): fault for fault in faults if fault.name == CORRUPT_FILE
+    }
+    damages = sorted(
+        last_damages.values(), key=lambda damage: get_targets(damage.options) not in suspects
+    )
 
     excerpts = []
-    for kept in (faults[first:], damages):
-        if len(kept) < len(faults):
-            offset = max(0, min(plan.time_limit - max_length, _fault_start(kept[0]) - LIVE_MARGIN))
-            shifted = _round_times(_shift_times(replace(plan, nemesis=tuple(kept)), -offset))
-            excerpts.append(replace(shifted, time_limit=_floor_to_ms(plan.time_limit - offset)))
+    for damage in damages:
+        node = get_targets(damage.options)
+        earlier = faults[: faults.index(damage) + 1]
+        kept = tuple(fault for fault in earlier if get_targets(fault.options) == node)
+        for end in (min(plan.time_limit, _fault_end(damage) + LIVE_MARGIN), plan.time_limit):
+            is_smaller = len(kept) < len(faults) or end < plan.time_limit
+            excerpt = _round_times(replace(plan, nemesis=kept, time_limit=_floor_to_ms(end)))
+            if is_smaller and excerpt not in excerpts:
+                excerpts.append(excerpt)
     return excerpts
 
 
@@ -373,6 +390,8 @@ def _list_excerpts(plan: Plan) -> list[Plan]:
             end = min(end, _fault_end(selected[-1]) + LIVE_MARGIN)
         kept = tuple(sorted(selected, key=_fault_start))
         offset = max(0, min(end, _fault_start(kept[0])) - LIVE_MARGIN)
+        if any(fault.name == CORRUPT_FILE for fault in kept):
+            offset = 0  # The earlier workload fills the files.
         shifted = _shift_times(replace(plan, nemesis=kept), -offset)
         excerpt = replace(_round_times(shifted), time_limit=_floor_to_ms(end - offset))
         if excerpt not in excerpts:
@@ -1066,15 +1085,36 @@ def _pin_trigger(
 
 
 def _narrow_damaged_files(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, str]:
-    """Return plan options that damage the same kind of file as in a recorded run, if it had one."""
+    """Return plan options that damage the same file as in a recorded run, if it had one."""
     if entry.name != CORRUPT_FILE:
         return {}
     evidence = report.get("evidence", {})
     globs = {
-        generalize_path(evidence[node]["file"]) for node in report["targets"] if node in evidence
+        _make_recurring_glob(evidence[node]["file"])
+        for node in report["targets"]
+        if node in evidence
     }
     glob = globs.pop() if len(globs) == 1 else ""
-    return {"files": glob} if glob and fnmatchcase(glob, entry.options.get("files", "*")) else {}
+    allowed = entry.options.get("files", "*")
+    if glob and (fnmatchcase(glob, allowed) or fnmatchcase(basename(glob), allowed)):
+        return {"files": glob}
+    return {}
+
+
+def _make_recurring_glob(path: str) -> str:
+    """Return a glob for the file that takes the place of `path` in another run, or "".
+
+    A log segment keeps its number, which is the same in each run, because a failure may need a
+    full segment or the last one. Offsets, times and random names do not recur.
+
+    >>> _make_recurring_glob("s-4f9a01/msgs/3.blk"), _make_recurring_glob("v/snapshot.4521")
+    ('s-*/msgs/3.blk', 'v/snapshot.*')
+    """
+    glob = generalize_path(path)
+    name = basename(path)
+    if basename(glob) == SEGMENT_NUMBER.sub("*", name, count=1):
+        return join(dirname(glob), name)
+    return glob
 
 
 def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, Any]:

@@ -11,21 +11,24 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
-from weaklink.harness.search.shrink import ShrinkOutcome, shrink_search
+from weaklink.harness.search.shrink import ShrinkOutcome, choose_time_limit, shrink_search
 
 
-def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
+def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
     """Shrink a saved run for up to `max_time`, and return the shrunk run's exit code.
 
     If nothing smaller is found, return the original run's exit code.
 
-    `name` is a run directory, or a name such as "latest" in `results_dir`.
+    `name` is a run directory, or a name such as "latest" in `results_dir`. Without `max_time`,
+    the limit depends on whether the run was simulated or live.
 
     Raises:
         UserError: If no check of the run is invalid.
     """
-    time_limit = parse_duration_option("--max-time", max_time)
+    time_limit = None if max_time is None else parse_duration_option("--max-time", max_time)
     run_dir = plan_loader.find_run_directory(name, results_dir)
+    if time_limit is None:
+        time_limit = choose_time_limit(run_dir)
     search = shrink_search(run_dir, time_limit, results_dir)
     outcome: ShrinkOutcome = run_search(search, _print_event)
     if (shrunk := outcome.shrunk) is None:

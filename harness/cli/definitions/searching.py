@@ -208,9 +208,14 @@ def chaos(
 
 @define_command("weaklink shrink latest --max-time 2m")
 @run_argument
-@max_time_option
+@click.option(
+    "--max-time",
+    metavar="DURATION",
+    help="Total time to search, such as 90s or 30m. Default: 10m for a live run, and otherwise "
+    "60s.",
+)
 @results_dir_option
-def shrink(run: str, max_time: str, results_dir: Path) -> int:
+def shrink(run: str, max_time: str | None, results_dir: Path) -> int:
     """Find a smaller plan that reproduces a run's failure."""
     from weaklink.harness.cli.commands import shrink as commands
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,6 +13,7 @@ from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.search.shrink import choose_time_limit
 from weaklink.harness.search.shrinker import FailingRun, extract_applied_faults, shrink_run
 
 BASE = {"system": "raft", "driver": "live", "workload": "register", "time_limit": "62s"}
@@ -26,7 +29,7 @@ def fake_run(plan: Plan, culprits: set[int], *, is_latent: bool) -> FailingRun |
         start = parse_duration(fault.options["at"])
         end = start + parse_duration(fault.options["duration"])
         for time, state in ((start, "installed"), (end, "healed")):
-            report = {"package": package, "state": state, "targets": ["n1"]}
+            report = {"package": package, "state": state, "targets": [fault.options["targets"]]}
             values = ({"package": package}, report)
             rows.append([(time / MS, "nemesis", "info", "packet", value) for value in values])
         if parse_duration(fault.options.get("delay", 0)) // MS in culprits:
@@ -61,20 +64,58 @@ def test_twenty_faults_are_narrowed_down_within_ten_minutes(
     assert best.plan.time_limit <= 20 * SECOND
 
 
-def test_first_attempt_keeps_all_damage_and_the_workload_that_fills_the_files() -> None:
-    names = ["pause"] * 14 + ["corrupt-file"] * 3 + ["pause"] * 3
+def test_faster_live_run_with_fewer_faults_is_smaller() -> None:
+    fault = {"fault": "packet", "targets": "n1", "duration": "1s"}
+    faults = [{**fault, "at": f"{3 * n}s", "delay": f"{n}ms"} for n in range(1, 21)]
+    for driver, is_accepted in (("live", True), ("sim", False)):
+        plan = load_plan({**BASE, "driver": driver, "nemesis": faults})
+        original = fake_run(plan, set(), is_latent=True)
+        assert original
+        assert original.can_shrink_to(2, original.op_count + 1) == is_accepted
+        assert not original.can_shrink_to(21, 1)
+
+
+@pytest.mark.parametrize("needs_uptime", [False, True])
+def test_damage_is_narrowed_to_one_node_and_the_restart_that_wrote_its_file(
+    needs_uptime: bool,
+) -> None:
+    schedule = [(3, "pause"), (6, "kill"), (12, "kill"), (27, "corrupt-file"), (55, "pause")]
     faults = [
-        {"fault": name, "targets": "n1", "at": f"{3 * n}s", "duration": "1s"}
-        for n, name in enumerate(names, 1)
+        {"fault": name, "targets": node, "at": f"{at}s", "duration": "1s"}
+        for at, name in schedule
+        for node in ("n1", "n2")
     ]
-    plan = load_plan({**BASE, "system": "etcd", "rate": 2, "nemesis": faults})
-    original = fake_run(plan, set(), is_latent=True)
+    needed = {("kill", "n2", 12 * SECOND), ("corrupt-file", "n2", 27 * SECOND)}
+    durations_s = []
+
+    def list_faults(plan: Plan) -> set[tuple[str, str, int]]:
+        return {
+            (fault.name, fault.options["targets"], parse_duration(fault.options["at"]))
+            for fault in plan.nemesis
+        }
+
+    def reproduce(plan: Plan) -> FailingRun | None:
+        has_uptime = plan.time_limit > 60 * SECOND or not needs_uptime
+        fails = has_uptime and needed <= list_faults(plan)
+        repetitions = 2 if fails else 1
+        durations_s.append(repetitions * (OVERHEAD_S + plan.time_limit / SECOND))
+        return fake_run(plan, set(), is_latent=True) if fails else None
+
+    original = reproduce(load_plan({**BASE, "system": "etcd", "nodes": 5, "nemesis": faults}))
     assert original
-    tried: list[Plan] = []
-    shrink_run(original, tried.append, lambda: len(tried))
-    damages = [fault for fault in tried[0].nemesis if fault.name == "corrupt-file"]
-    assert len(damages) == 3 and len(tried[0].nemesis) <= 10
-    assert parse_duration(damages[0].options["at"]) > 30 * SECOND
+    durations_s.clear()
+    best = shrink_run(original, reproduce, lambda: sum(durations_s) / SEARCH_TIME_S)
+    assert needed <= list_faults(best.plan)
+    assert best.fault_count <= (4 if needs_uptime else 2)
+    assert best.plan.time_limit == (62 if needs_uptime else 31) * SECOND
+
+
+@pytest.mark.parametrize(("driver", "time_limit_s"), [("sim", 60), ("live", 600)])
+def test_default_time_limit_allows_several_runs(
+    driver: str, time_limit_s: int, tmp_path: Path
+) -> None:
+    (tmp_path / "plan.yaml").write_text(json.dumps({**BASE, "driver": driver}))
+    assert choose_time_limit(tmp_path) == time_limit_s * SECOND
 
 
 def test_live_fault_keeps_its_trigger_and_follows_the_triggering_node() -> None:
@@ -114,11 +155,22 @@ def extract_unhealed_fault(fault: dict[str, str], f: str, **fields: Any) -> Comp
 
 
 @pytest.mark.parametrize(
-    ("files", "narrowed"),
-    [("*", "member/wal/*.wal"), ("*.wal", "member/wal/*.wal"), ("07*.wal", "07*.wal")],
+    ("files", "damaged", "narrowed"),
+    [
+        ("*", "member/wal/07-01.wal", "member/wal/*.wal"),
+        ("*.wal", "member/wal/07-01.wal", "member/wal/*.wal"),
+        ("07*.wal", "member/wal/07-01.wal", "07*.wal"),
+        ("log.*", "data/log.100000001", "data/log.*"),
+        ("*", "msgs/3.blk", "msgs/3.blk"),
+        ("binlog.*", "mysql/binlog.000002", "mysql/binlog.000002"),
+        ("*", "snapshots/snap.3.4521", "snapshots/snap.*"),
+        ("*", "tmp/x7Qz", "tmp/*"),
+    ],
 )
-def test_damage_is_narrowed_to_the_kind_of_file_that_it_hit(files: str, narrowed: str) -> None:
-    evidence = {"damaged": 1, "n1": {"file": "member/wal/07-01.wal"}}
+def test_damage_is_narrowed_to_the_part_of_the_path_that_recurs(
+    files: str, damaged: str, narrowed: str
+) -> None:
+    evidence = {"damaged": 1, "n1": {"file": damaged}}
     fault = {"fault": "corrupt-file", "files": files}
     applied = extract_unhealed_fault(fault, "corrupt-file", evidence=evidence)
     assert applied.options["files"] == narrowed
