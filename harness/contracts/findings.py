@@ -12,6 +12,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
+
 IdentityValue = str | int | bool | None
 
 
@@ -360,3 +363,13 @@ DEFAULT_REMEDIES = {
         "took too long, simplify it."
     ),
 }
+
+
+def find_crash_time(findings: Iterable[Finding]) -> Nanos | None:
+    """Return the time of the last crash of a node that `findings` report, or None."""
+    times = [
+        finding.details["time_ns"]
+        for finding in findings
+        if finding.code == ErrorCode.NODE_CRASHED and "time_ns" in finding.details
+    ]
+    return max(times, default=None)

@@ -32,7 +32,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
+from weaklink.harness.analysis.fault_intervals import LEADING_ROLES, is_disturbing, nemesis_events
 from weaklink.harness.analysis.file_kinds import generalize_path
 from weaklink.harness.base.durations import (
     MS,
@@ -44,6 +44,7 @@ from weaklink.harness.base.durations import (
 )
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.findings import find_crash_time
 from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
@@ -150,9 +151,14 @@ def make_failing_run(
     invariant violation stopped the run, if one did.
     """
     fault_count = len(extract_applied_faults(plan, history))
-    if result is None or not result.anomalies:
-        log_time = result.log_excerpts[0].time if result and result.log_excerpts else stop_time
-        return FailingRun(plan, history, fault_count, log_time)
+    if result is None:
+        return FailingRun(plan, history, fault_count, stop_time)
+    if not result.anomalies:
+        if result.log_excerpts:
+            stop_time = result.log_excerpts[0].time
+        elif stop_time is None:
+            stop_time = find_crash_time(result.findings)
+        return FailingRun(plan, history, fault_count, stop_time)
 
     anomaly = result.anomalies[0]
     op_indexes = {
@@ -284,14 +290,14 @@ class _Shrinker:
 
     def try_excerpts(self, timed_run: FailingRun) -> None:
         """Narrow a live run down to a few faults. The plan of `timed_run` lists those applied."""
-        plan = _truncate_after_failure(timed_run, LIVE_MARGIN) or timed_run.plan
+        plan = _truncate_live_run(timed_run)
         excerpts = _list_excerpts(plan)
         half_length = max(MIN_TIME_LIMIT, timed_run.plan.time_limit // 2)
         fault_free = replace(plan, nemesis=(), time_limit=min(plan.time_limit, half_length))
         candidates = _list_damage_excerpts(plan, timed_run)
         candidates += [*excerpts[:1], fault_free, *excerpts[1:], plan]
         while self.try_plans(*candidates) and self._budget_used() < 1:
-            plan = _truncate_after_failure(self.best, LIVE_MARGIN) or self.best.plan
+            plan = _truncate_live_run(self.best)
             candidates = [
                 candidate
                 for candidate in _list_damage_excerpts(plan, self.best) + _list_excerpts(plan)
@@ -338,6 +344,13 @@ class _Shrinker:
             if plan and hash(repr(plan)) in self._tried:
                 plan = _perturb_randomness(plan, self._rng)
             misses[shrink_pass] = 0 if self.try_plans(plan) else misses[shrink_pass] + 1
+
+
+def _truncate_live_run(run: FailingRun) -> Plan:
+    """Return the plan with no faults after the failure, and only a margin of the workload."""
+    plan = _truncate_after_failure(run, LIVE_MARGIN) or run.plan
+    faults = [fault for fault in plan.nemesis if _fault_start(fault) <= _failure_time(run)]
+    return replace(plan, nemesis=tuple(faults))
 
 
 def _list_damage_excerpts(plan: Plan, run: FailingRun) -> list[Plan]:
@@ -989,10 +1002,11 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
     "leader", still targets that role.
 
     In simulation, these entries produce the same history as the original random schedule, so rare
-    failures are preserved.
+    failures are preserved. In a live run, a burst of requests keeps its schedule.
     """
     entries = dict(zip(list_package_names(plan), plan.nemesis, strict=True))
-    faults: list[tuple[Nanos, ComponentSpec]] = []
+    bursts = [entries.pop(name) for name in _find_live_bursts(plan, history)]
+    faults = [(_fault_start(burst), burst) for burst in bursts]
     active: dict[str, _RecordedInjection] = {}
     invoke_times: dict[str, Nanos] = {}
     requested_targets: dict[str, Any] = {}  # The target spec that was chosen.
@@ -1036,6 +1050,25 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
         end = injection.applied_at + MS if is_over else history.end_time
         faults.append(_make_explicit_fault(entries[name], injection, end))
     return tuple(fault for _, fault in sorted(faults, key=lambda pair: pair[0]))
+
+
+def _find_live_bursts(plan: Plan, history: History) -> list[str]:
+    """Return the packages that repeated a request in quick succession, and reached a node with it.
+
+    A burst is meant to hit a short window, such as a join. In another live run, that window
+    opens at another time, so the single request that hit it would miss it.
+    """
+    if plan.driver.deterministic:
+        return []
+    applied = {event.package for event in nemesis_events(history) if is_disturbing(event)}
+    return [
+        name
+        for name, entry in zip(list_package_names(plan), plan.nemesis, strict=True)
+        if name in applied
+        and entry.name in MOMENTARY_FAULTS
+        and {"at", "every", "until"} <= entry.options.keys()
+        and parse_duration(entry.options["every"]) < LIVE_MARGIN
+    ]
 
 
 def _make_explicit_fault(

@@ -10,11 +10,19 @@ import pytest
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.shrink import choose_time_limit
-from weaklink.harness.search.shrinker import FailingRun, extract_applied_faults, shrink_run
+from weaklink.harness.search.shrinker import (
+    FailingRun,
+    extract_applied_faults,
+    make_failing_run,
+    shrink_run,
+)
 
 BASE = {"system": "raft", "driver": "live", "workload": "register", "time_limit": "62s"}
 OVERHEAD_S = 15  # Of each run.
@@ -62,6 +70,37 @@ def test_twenty_faults_are_narrowed_down_within_ten_minutes(
     best = shrink_run(original, reproduce, lambda: sum(durations_s) / SEARCH_TIME_S)
     assert best.fault_count <= max_faults
     assert best.plan.time_limit <= 20 * SECOND
+
+
+@pytest.mark.parametrize(
+    ("code", "last_fault_s"), [(ErrorCode.NODE_CRASHED, 30), (FindingCode.OUTAGE_TOO_LONG, 60)]
+)
+def test_faults_after_a_crash_are_dropped_but_not_those_during_an_outage(
+    code: str, last_fault_s: int
+) -> None:
+    fault = {"fault": "packet", "targets": "n1", "duration": "1s"}
+    faults = [{**fault, "at": f"{3 * n}s", "delay": f"{n}ms"} for n in range(1, 21)]
+    recorded = fake_run(load_plan({**BASE, "nemesis": faults}), set(), is_latent=True)
+    assert recorded
+    result = CheckResult.invalid(Finding(code, "", details={"time_ns": 31 * SECOND}))
+    tried: list[Plan] = []
+    original = make_failing_run(recorded.plan, recorded.history, result, None)
+    shrink_run(original, tried.append, lambda: len(tried))
+    delays = [parse_duration(fault.options["delay"]) for fault in tried[0].nemesis]
+    assert 3 * max(delays) // MS == last_fault_s
+
+
+@pytest.mark.parametrize(("every", "is_burst"), [("400ms", True), ("5s", False)])
+def test_burst_of_requests_keeps_its_schedule(every: str, is_burst: bool) -> None:
+    task = {"fault": "maintenance", "task": "compact", "targets": "n2"}
+    schedule = {"at": "2s", "every": every, "until": "9s"}
+    plan = load_plan({**BASE, "system": "etcd", "nemesis": [task | schedule]})
+    request = {"package": list_package_names(plan)[0], "targets": "n2"}
+    report = {**request, "targets": [], "state": "skipped", "is_unconfirmed": True}
+    rows = [(7000, "nemesis", "info", "start-maintenance", value) for value in (request, report)]
+    [fault] = extract_applied_faults(plan, build_history(rows))
+    assert (fault == plan.nemesis[0]) == is_burst
+    assert extract_applied_faults(plan, build_history()) == ()
 
 
 def test_faster_live_run_with_fewer_faults_is_smaller() -> None:
