@@ -17,7 +17,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.findings import FindingCode, find_crash_time
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.contracts.performance import LIMITS_CHECK
@@ -156,7 +156,12 @@ def attribute_verdict(
             HARNESS, "Two of Weaklink's own checks disagree. Please report it."
         )
 
-    applied_faults = {event.f for event in nemesis_events(history) if event.state == "installed"}
+    crash_time = find_crash_time(outcome.findings)
+    applied_faults = {
+        event.f
+        for event in nemesis_events(history)
+        if event.state == "installed" and (crash_time is None or event.invoked_at <= crash_time)
+    }
     if (
         check_name == "node-crashes"
         and _has_resource_exhaustion(outcome)

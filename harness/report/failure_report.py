@@ -240,6 +240,9 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     divergence = recording.divergence
     prior_faults = [fault for fault in faults if fault.start <= failure_time]
     fault_events = nemesis_events(history)
+    unconfirmed = _describe_unconfirmed_faults(fault_events, failure_time)
+    latest_faults = [_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]]
+    latest_faults = sorted(latest_faults + unconfirmed, key=lambda fault: fault.start)[-MAX_FAULTS:]
 
     run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
     remarks = [*filter(None, [run.warning]), *map(str, run.notes)]
@@ -272,8 +275,8 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
         if anomaly
         else _build_cluster_state(history, faults, failure_time, failure_time),
         errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
-        faults=tuple(_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]),
-        earlier_faults=max(len(prior_faults) - MAX_FAULTS, 0),
+        faults=tuple(latest_faults),
+        earlier_faults=len(prior_faults) + len(unconfirmed) - len(latest_faults),
         steps=steps if anomaly or divergence or check == INVARIANTS_CHECK else (),
         divergence=divergence,
         logs=_select_log_lines(logs, divergence.time if divergence else failure_time),
@@ -605,6 +608,22 @@ def _describe_fault(fault: FaultInterval, fault_events: Sequence[NemesisEvent]) 
         fault.end if fault.ended else None,
         format_evidence(evidence),
     )
+
+
+def _describe_unconfirmed_faults(
+    fault_events: Sequence[NemesisEvent], failure_time: Nanos
+) -> list[ReportedFault]:
+    """Describe the requests with an unknown outcome, such as one that crashed its node."""
+    return [
+        ReportedFault(
+            sanitize_line(f"{event.name} with an unknown outcome ({event.reason})"),
+            event.invoked_at,
+            event.completed_at,
+            "",
+        )
+        for event in fault_events
+        if event.is_unconfirmed and event.invoked_at <= failure_time
+    ]
 
 
 def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[LogLine, ...]:

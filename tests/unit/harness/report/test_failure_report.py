@@ -256,6 +256,34 @@ def test_attribution_follows_codes_and_fields(
     )
 
 
+@pytest.mark.parametrize("was_sent", [True, False])
+def test_request_that_crashed_its_node_is_listed(
+    was_sent: bool, tmp_path: Path, builder: AnomalyBuilder
+) -> None:
+    completion = {"state": "skipped", "reason": "compact: EOF", "is_unconfirmed": was_sent}
+    for time in (SECOND, 5 * SECOND):
+        builder.add_fault("start-maintenance", time, completion, duration=20 * MS)
+    crash = invalid_result(ErrorCode.NODE_CRASHED, time_ns=SECOND + 10 * MS)
+    report = write_failure_report(tmp_path, {"node-crashes": crash}, builder.build_history())
+    assert [fault.start for fault in report.faults] == ([SECOND] if was_sent else [])
+    assert all("compact: EOF" in fault.description for fault in report.faults)
+
+
+def test_only_a_power_failure_before_a_crash_changes_its_attribution(
+    tmp_path: Path, builder: AnomalyBuilder
+) -> None:
+    builder.add_fault("lose-unsynced", 5 * SECOND, KILL_COMPLETION)
+
+    def attribute(crash_time: int, history: History) -> object:
+        crash = invalid_result(ErrorCode.NODE_CRASHED, time_ns=crash_time)
+        return write_failure_report(tmp_path, {"node-crashes": crash}, history).attribution
+
+    history = builder.build_history()
+    without_fault = attribute(SECOND, History([]))
+    assert attribute(SECOND, history) == without_fault
+    assert attribute(9 * SECOND, history) != without_fault
+
+
 def test_unexplained_exit_of_a_member_is_not_ruled_out(tmp_path: Path) -> None:
     results = {
         "completeness": unknown_result(GapCode.MEMBER_EXIT_UNEXPLAINED),
