@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.event_coverage import EventCoverage
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
@@ -110,9 +111,13 @@ def _print_result(result: CampaignResult) -> None:
     if result.time_use:
         paragraphs.append(result.time_use.describe())
     paragraphs += result.untested
+    gaps = ["\n".join(gap.format_lines()) for gap in result.gaps]
+    if result.exit_code == EXIT_FAILED:  # The output must not end with another verdict.
+        summary.print_totals(result.runs, [*paragraphs, *gaps])
+        return
     summary.print_totals(result.runs, paragraphs)
-    for gap in result.gaps:
-        echo("\n".join(gap.format_lines()), color="yellow")
+    for gap in gaps:
+        echo(gap, color="yellow")
 
 
 def _format_failure_groups(

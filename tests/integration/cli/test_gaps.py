@@ -133,3 +133,16 @@ def test_campaign_without_time_for_a_plan_does_not_pass(
         assert GapCode.PLANS_NOT_RUN in Path(name).read_text(), name
     assert main([*arguments, "--accept-gap", "plans-not-run"]) == 0
     assert main([*arguments, "--shard", "1/2"]) == 0
+
+
+@pytest.mark.parametrize(("expected", "exit_code"), [("invalid", 1), ("valid", 2)])
+def test_only_a_campaign_without_a_failure_ends_with_its_gap(
+    expected: str, exit_code: int, in_process_runs: None, capsys: Output
+) -> None:
+    for name in ("plan.yaml", "other.yaml"):
+        Path(name).write_text(f"{PLAN}expect: {{linearizable: {expected}}}")
+    arguments = ["chaos", "plan.yaml", "other.yaml", "--max-time=1ns", "--seed=0", *ACCEPT]
+    assert main(arguments) == exit_code
+    output = capsys.readouterr().out
+    ends_with_gap = output.index(GapCode.PLANS_NOT_RUN) > output.index("\n1 run: ")
+    assert ends_with_gap == (exit_code == 2)
