@@ -73,6 +73,9 @@ from weaklink.harness.store.signature import FailureSignature
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S = 10.0
 TRIAL_TIMEOUT_FACTOR = 20
+# How often in a row a live plan must fail again, to replace a plan that was already shrunk.
+MIN_LIVE_REPEATS = 2
+MAX_LIVE_REPEATS = 4
 CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run, if time allows.
 CONFIRMATION_TIME_FRACTION = 1 / 3  # The most time that is reserved for those runs.
 # The fraction of the time that is reserved for shrinking the schedule of simulated programs.
@@ -490,14 +493,15 @@ class _TrialRunner:
         self._signature = signature
         self._timeout_s = timeout_s
         self._original = self.best = original
+        self._required_repeats = MIN_LIVE_REPEATS
         self.run_count = 0
         self.accepted_failures = accepted_failures
 
     def __call__(self, plan: Plan) -> FailingRun | None:
         """Run a candidate plan, and return the run if it reproduces the failure being shrunk.
 
-        Return None otherwise, or if the run is larger than the original. A live plan must fail in
-        its first run and in one of the next two, to rule out a fluke.
+        Return None otherwise, or if the run is larger than the original. A live plan must also
+        improve on the best one, and fail again.
         """
         run = (
             self._run_skipping_recovery(plan)
@@ -506,14 +510,28 @@ class _TrialRunner:
         )
         if run is None or not self._original.can_shrink_to(run.fault_count, run.op_count):
             return None
-        if not plan.driver.deterministic and self._is_fluke(plan):
+        is_live = not plan.driver.deterministic
+        if is_live and (run.size > self.best.size or not self._fails_again(plan)):
             return None
         self.best = min(run, self.best, key=lambda run: run.size)
         return run
 
-    def _is_fluke(self, plan: Plan) -> bool:
-        """Return whether a plan that has just failed passes twice, if there is time to find out."""
-        return all(self._has_time_left() and self.run_once(plan) is None for _ in range(2))
+    def _fails_again(self, plan: Plan) -> bool:
+        """Return whether a live plan that has just failed does so often enough to be kept.
+
+        The original may fail rarely itself, so the first reduction needs only one more failure in
+        two runs, if there is time for them. Later ones must fail every time, and more often after
+        each fluke. Otherwise, one of many attempts would yield a tiny plan that rarely fails.
+        """
+        if self.best is self._original:
+            return any(not self._has_time_left() or self.run_once(plan) for _ in range(2))
+        for _ in range(self._required_repeats):
+            if not self._has_time_left():
+                return False
+            if self.run_once(plan) is None:
+                self._required_repeats = min(MAX_LIVE_REPEATS, self._required_repeats + 1)
+                return False
+        return True
 
     def _fails_before_recovery(self) -> bool:
         """Return whether the smallest failing run so far fails before its recovery phase.

@@ -1060,7 +1060,8 @@ def _find_live_bursts(plan: Plan, history: History) -> list[str]:
     """
     if plan.driver.deterministic:
         return []
-    applied = {event.package for event in nemesis_events(history) if is_disturbing(event)}
+    events = filter(is_disturbing, nemesis_events(history))
+    applied = {event.package or event.kind for event in events}
     return [
         name
         for name, entry in zip(list_package_names(plan), plan.nemesis, strict=True)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
@@ -16,7 +18,7 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.search.shrink import choose_time_limit
+from weaklink.harness.search.shrink import _TrialRunner, choose_time_limit
 from weaklink.harness.search.shrinker import (
     FailingRun,
     extract_applied_faults,
@@ -95,12 +97,35 @@ def test_burst_of_requests_keeps_its_schedule(every: str, is_burst: bool) -> Non
     task = {"fault": "maintenance", "task": "compact", "targets": "n2"}
     schedule = {"at": "2s", "every": every, "until": "9s"}
     plan = load_plan({**BASE, "system": "etcd", "nemesis": [task | schedule]})
-    request = {"package": list_package_names(plan)[0], "targets": "n2"}
-    report = {**request, "targets": [], "state": "skipped", "is_unconfirmed": True}
+    request = {"targets": "n2"}  # The only fault of a plan records no package.
+    report = {"fault": "maintenance", "state": "skipped", "is_unconfirmed": True}
     rows = [(7000, "nemesis", "info", "start-maintenance", value) for value in (request, report)]
     [fault] = extract_applied_faults(plan, build_history(rows))
     assert (fault == plan.nemesis[0]) == is_burst
     assert extract_applied_faults(plan, build_history()) == ()
+
+
+def test_many_attempts_rarely_replace_a_reliable_plan_with_a_flaky_one() -> None:
+    original_plan = load_plan(BASE)
+    reliable = replace(original_plan, time_limit=5 * SECOND)
+    flaky = replace(original_plan, time_limit=SECOND)
+    original = fake_run(original_plan, set(), is_latent=True)
+    assert original
+    rng = Random(0)
+
+    class FakeTrialRunner(_TrialRunner):
+        def run_once(self, plan: Plan) -> FailingRun | None:
+            fails = plan is not flaky or rng.random() < 0.2
+            return fake_run(plan, set(), is_latent=True) if fails else None
+
+    flaky_results = 0
+    for _ in range(100):
+        trials = FakeTrialRunner("", original, timeout_s=1)
+        assert trials(replace(original_plan, time_limit=9 * SECOND))
+        assert trials(reliable)
+        if any(trials(flaky) for _ in range(30)):
+            flaky_results += 1
+    assert flaky_results <= 10  # If two failures in three runs sufficed, it would be about 90.
 
 
 def test_faster_live_run_with_fewer_faults_is_smaller() -> None:
