@@ -18,6 +18,7 @@ system:
     broker:
       packages: seaweedfs=4.18
       command: [weed, mq.broker, "-ip={address}", "-port={client}", "-master={storage_host}:9333"]
+      depends_on: storage                   # a broker that finds no filer does not become ready
       healthcheck: {log: found balanacer}
     storage:                                # the master, a volume server and the filer
       packages: seaweedfs=4.18
