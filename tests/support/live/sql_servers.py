@@ -65,6 +65,7 @@ def start_mariadb(directory: Path) -> Iterator[SqlServer]:
     port = find_free_ports("127.0.0.1", 1)[0]
     log = directory / "statements.log"
     options = ["--no-defaults", f"--datadir={directory}/data", "--innodb-log-file-size=8M"]
+    options.append(f"--tmpdir={directory}")  # A starting server deletes all temporary tables there.
     setup = [str(_find_program("mariadb-install-db")), *options, "--skip-test-db"]
     setup += ["--auth-root-authentication-method=normal"]
     command = [str(_find_program("mariadbd")), *options, f"--port={port}", "--socket=socket"]
