@@ -84,6 +84,7 @@ from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 RAFT_ADMIN_OPERATIONS = frozenset({"add-node", "remove-node", "transfer"})
 ATTEMPTS_PER_OP = 4  # The number of nodes that a client can try within one timeout.
 DELAYS_PER_OP = 8 * ATTEMPTS_PER_OP  # An attempt takes up to six messages and two syncs.
+MAX_PROPOSED_WINDOWS = 8  # A write waits for at most about this many round trips of earlier ones.
 ADMIN_TIMEOUT_FACTOR = 5  # The timeout of an admin operation, as a multiple of the normal one.
 FORWARD_RETRY_WINDOW = 2 * SECOND  # Older requests are not resent to a new leader.
 
@@ -288,11 +289,21 @@ class KvReplica(ReplicatedService):
         dedup = self.machine.dedup
         if self.raft.is_active_leader:
             is_duplicate = request_id in self._proposed or dedup.find(*request_id) is not None
-            if not is_duplicate and not dedup.is_evicted(*request_id):
+            if not is_duplicate and not dedup.is_evicted(*request_id) and self._has_room():
                 self._proposed.add(request_id)
                 self.propose(write.client, write.seq, write.command)
         elif self.raft.leader is not None and source not in self.all_nodes:
             self.send(self.raft.leader, write)
+
+    def _has_room(self) -> bool:
+        """Return whether the leader may propose another write. If not, the client will retry it.
+
+        Without a limit, writes that their clients have abandoned could delay all new ones until
+        those time out too. etcd's `MaxUncommittedEntriesSize` has the same purpose.
+        """
+        limits = self.raft.limits
+        window = limits.append_batch * limits.append_window
+        return len(self._proposed) < MAX_PROPOSED_WINDOWS * window
 
     def _on_read(self, source: NodeId, read: KvRead[Any]) -> None:
         self._start_read((source, read, self.now))
