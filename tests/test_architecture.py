@@ -353,6 +353,9 @@ def test_constraints_pin_every_development_requirement() -> None:
 
 # Phrases from text that Weaklink does not write at run time, but that also occur in its source.
 EXTERNAL_PHRASES = {
+    ("harness/base/crash_log_parser.py", "Caused by"),
+    ("harness/base/crash_log_parser.py", "fatal error"),
+    ("harness/report/stacks.py", "created by"),
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
     ("harness/store/error_findings.py", "runtime error"),  # Go.

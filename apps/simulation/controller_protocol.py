@@ -10,6 +10,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import (
     DriverCommand,
+    DumpStacksCommand,
     InjectCommand,
     InvokeCommand,
     StopCommand,
@@ -66,7 +67,9 @@ _decode_wire_commands = msgspec.msgpack.Decoder(list[WireCommand]).decode
 
 
 def encode_commands(commands: Sequence[DriverCommand]) -> bytes:
-    return encode([_to_wire(command) for command in commands])
+    return encode(
+        [_to_wire(command) for command in commands if not isinstance(command, DumpStacksCommand)]
+    )
 
 
 def _to_wire(command: DriverCommand) -> WireCommand:

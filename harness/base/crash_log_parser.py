@@ -8,6 +8,11 @@ from collections.abc import Sequence
 SEARCHED_BYTES = 1 << 20
 _MAX_HEADLINE = 2_000
 
+# The lines around the stacks that the driver takes of a hung node, and the heading of each process.
+DUMP_BEGINS = "=== weaklink: stack dump begins ==="
+DUMP_ENDS = "=== weaklink: stack dump ends ==="
+DUMP_PROCESS = "=== process "
+
 # The patterns use atomic groups, because `(?:...)*+` matches wrongly before Python 3.11.5.
 # Bundled nodes start their log lines with a right-aligned time.
 _INDENTED = r"[ \t](?! *\d+\.\d{6} ).*"
@@ -61,6 +66,20 @@ _KEPT_TRACE_LINES = 3
 # How Go's runtime reports a signal that it dies of, and one that it has turned into a panic.
 _GO_SIGNAL = re.compile(r"^(SIG[A-Z]+): .*\nPC=0x|^\[signal (SIG[A-Z]+): ", re.MULTILINE)
 
+# The first line of a report that no program survives: that of Go, Python, the JVM, Redis, MySQL
+# or a sanitizer. The stack of the failing thread comes first, and much else may follow.
+_FATAL_REPORT = re.compile(
+    r"^(?:panic: |fatal error: |SIG[A-Z]+: .*\nPC=0x|Fatal Python error: |# A fatal error has been"
+    r"|Current thread 0x|-+ STACK TRACE -|Attempting backtrace|==\d+==ERROR: )",
+    re.MULTILINE,
+)
+# A frame of an exception in Java, JavaScript or Python, or of a panic in Rust.
+_EXCEPTION_FRAME = re.compile(r'\s+at |[ |]+File "')
+_EXCEPTION_LINE = re.compile(rf"{_INDENTED}|Caused by: |stack backtrace:")
+_MAX_LINES_AFTER_EXCEPTION = 20  # A program may log an exception, and then its shutdown.
+_MAX_STACK_LINES = 60
+_MAX_STACK_LINE_CHARS = 240
+
 
 def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
     """Keep only the start of each stack trace, so that the tail of a log includes its message."""
@@ -108,3 +127,33 @@ def find_fatal_error(log: str) -> str:
             headline = f"panic: {text}" if kind == "rust" else text
             return headline[:_MAX_HEADLINE]
     return ""
+
+
+def find_crash_stack(log: str) -> str:
+    """Return the stack trace at the end of the log of a program that has exited, or ""."""
+    if reports := list(_FATAL_REPORT.finditer(log)):
+        trace = log[reports[-1].start() :].splitlines()[:_MAX_STACK_LINES]
+    else:
+        trace = _find_last_exception(log.splitlines())
+    if len(trace) > _MAX_STACK_LINES:  # Java has the innermost frame first, and Python last.
+        kept = _MAX_STACK_LINES // 2
+        trace[kept:-kept] = ["..."]
+    return "\n".join(line[:_MAX_STACK_LINE_CHARS] for line in trace).strip("\n")
+
+
+def _find_last_exception(lines: list[str]) -> list[str]:
+    """Return the lines from the heading of the last exception on, if it is near their end."""
+    recent = range(len(lines))[-_MAX_LINES_AFTER_EXCEPTION:]
+    frames = [index for index in recent if _EXCEPTION_FRAME.match(lines[index])]
+    if not frames:
+        return []
+    start = frames[-1]
+    while start > 0 and _EXCEPTION_LINE.match(lines[start]):
+        start -= 1
+    return lines[start:]
+
+
+def skip_stack_dumps(log: str) -> str:
+    """Return the output of a node's latest processes, without the stacks that the driver took."""
+    after_last_dump = log.rpartition(f"{DUMP_ENDS}\n")[2]
+    return after_last_dump.partition(DUMP_BEGINS)[0]

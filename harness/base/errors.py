@@ -43,6 +43,7 @@ class ErrorFields(TypedDict, total=False):
         log_path: The log file of the process.
         log_tail: The last lines of that log.
         fatal_error: The panic message or exception type of the crash report that ends that log.
+        stack_trace: The stack trace with which a node exited.
         output: Text from another program or from user code, such as a command's error output.
         exception: The type of an unexpected exception; see `stable_exception_name`.
         function: The qualified name of the function that raised that exception.
@@ -64,6 +65,7 @@ class ErrorFields(TypedDict, total=False):
     log_path: str
     log_tail: str
     fatal_error: str
+    stack_trace: str
     output: str
     exception: str
     function: str

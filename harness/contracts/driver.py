@@ -72,13 +72,30 @@ class AwaitReplicasCommand(Struct, frozen=True, gc=False):
     """
 
 
+class DumpStacksCommand(Struct, frozen=True, gc=False):
+    """Tells the driver that these `nodes` do not serve, and that the report needs their stacks.
+
+    Taking stacks may end a program. The live driver therefore does it last, when the run's result
+    is complete. It does not answer, and other drivers ignore the command.
+    """
+
+    nodes: tuple[NodeId, ...]
+
+
 REPLICAS_SETTLED = "replicas-settled"
 REPLICAS_BEHIND = "replicas-behind"
 # A "state" observation, repeated while it holds: the node is in a damaged minority, has exited,
 # and is not restarted automatically.
 NODE_LOST = "node-lost"
 
-DriverCommand = InvokeCommand | InjectCommand | WakeCommand | AwaitReplicasCommand | StopCommand
+DriverCommand = (
+    InvokeCommand
+    | InjectCommand
+    | WakeCommand
+    | AwaitReplicasCommand
+    | DumpStacksCommand
+    | StopCommand
+)
 
 
 class InterpreterPort(Protocol):

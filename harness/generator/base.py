@@ -14,6 +14,7 @@ from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, ProcessId
 FOREVER: Nanos = 1 << 62  # As a wake-up time: wait for an event, with no deadline.
 LOG = "log"  # The op type of a log message, which is not recorded in the history.
 AWAIT_REPLICAS = "await-replicas"  # The op type that becomes an AwaitReplicasCommand. Not recorded.
+DUMP_STACKS = "dump-stacks"  # The op type that becomes a DumpStacksCommand. Not recorded.
 
 GOLDEN_RATIO_HASH = 0x9E3779B1  # 2**32 divided by the golden ratio; its multiples spread evenly.
 

@@ -8,6 +8,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import (
     AwaitReplicasCommand,
     DriverCommand,
+    DumpStacksCommand,
     InjectCommand,
     InvokeCommand,
     StopCommand,
@@ -15,6 +16,7 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.generator.base import (
     AWAIT_REPLICAS,
+    DUMP_STACKS,
     FOREVER,
     LOG,
     NOTHING,
@@ -214,6 +216,9 @@ class Interpreter:
             return
         if op.type == AWAIT_REPLICAS:
             commands.append(AwaitReplicasCommand())
+            return
+        if op.type == DUMP_STACKS:
+            commands.append(DumpStacksCommand(op.value))
             return
         if op.index != self._index or op.time != now:
             op = _with_index_and_time(op, self._index, now)

@@ -24,7 +24,7 @@ from weaklink.harness.analysis.fault_intervals import (
     nemesis_events,
     unavailable_nodes,
 )
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.contracts.checker import Anomaly, Verdict, format_log_excerpts
@@ -52,6 +52,7 @@ from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.html.environment import create_markdown_env
+from weaklink.harness.report.log_selection import select_lines_around, select_outage_lines
 from weaklink.harness.report.plots.swimlanes import (
     find_related_observations,
     index_calls,
@@ -59,13 +60,14 @@ from weaklink.harness.report.plots.swimlanes import (
 )
 from weaklink.harness.report.proof_text import format_op_label
 from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.report.stacks import ReportedStacks, select_stacks
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
     describe_seeded_bugs,
     has_invariant_violation,
 )
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
-from weaklink.harness.store.node_logs import LogLine, read_all_logs
+from weaklink.harness.store.node_logs import LogLine, read_all_logs, separate_stack_dumps
 from weaklink.harness.store.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
@@ -97,10 +99,6 @@ MAX_OPERATIONS = 12
 MAX_FAULTS = 8
 MAX_ERRORS = 6
 MAX_NOTES = 8
-# Limits on the log lines around the failure. The per-node limit applies to those before it.
-MAX_LOG_LINES_BEFORE = 18
-MAX_LOG_LINES_AFTER = 6
-MAX_LOG_LINES_PER_NODE = 8
 MAX_LINE_CHARS = 240
 MAX_DETAILS_CHARS = 3_000
 
@@ -188,6 +186,7 @@ class FailureReport(Struct, frozen=True):
     earlier_faults: int = 0
     steps: tuple[ReportedStep, ...] = ()
     logs: tuple[LogLine, ...] = ()
+    stacks: tuple[ReportedStacks, ...] = ()
     ruled_out: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     error: ErrorInfo | None = None
@@ -246,9 +245,14 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
 
     run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
     remarks = [*filter(None, [run.warning]), *map(str, run.notes)]
-    logs = additions.failure_logs
-    if logs is None:
-        logs = read_all_logs(run.directory)
+    logs, dumps = separate_stack_dumps(read_all_logs(run.directory))
+    if additions.failure_logs is not None:
+        logs, _ = separate_stack_dumps(additions.failure_logs)
+    failure_fields = _list_failure_fields(run, findings)
+    if anomaly or excerpts or divergence or plan.driver.deterministic or not failure_fields:
+        log_lines = select_lines_around(logs, divergence.time if divergence else failure_time)
+    else:
+        log_lines = select_outage_lines(logs, failure_time, failure_fields[0])
     plan_text = dump_plan(plan, compact=True, for_display=True)
     if additions.plan_comment:
         plan_text += f"# {additions.plan_comment}\n"
@@ -279,7 +283,8 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
         earlier_faults=len(prior_faults) + len(unconfirmed) - len(latest_faults),
         steps=steps if anomaly or divergence or check == INVARIANTS_CHECK else (),
         divergence=divergence,
-        logs=_select_log_lines(logs, divergence.time if divergence else failure_time),
+        logs=log_lines,
+        stacks=select_stacks(failure_fields, dumps),
         ruled_out=tuple(
             blame.find_ruled_out_causes(
                 outcomes if failures else {},
@@ -368,6 +373,16 @@ def _load_failure_recording(run_dir: Path, failures: Mapping[str, CheckOutcome])
         return load_recording(run_dir) or Recording()
     except UserError:  # The run's page says that the file is damaged.
         return Recording()
+
+
+def _list_failure_fields(
+    run: ReportedRun, main_findings: Sequence[Finding]
+) -> list[Mapping[str, Any]]:
+    """Return the fields of the run's error, or of all its findings, with the main ones first."""
+    if run.error:
+        return [run.error.fields]
+    findings = [finding for outcome in run.outcomes.values() for finding in outcome.findings]
+    return [finding.details for finding in (*main_findings, *findings)]
 
 
 def _find_failure_time(
@@ -624,28 +639,6 @@ def _describe_unconfirmed_faults(
         for event in fault_events
         if event.is_unconfirmed and event.invoked_at <= failure_time
     ]
-
-
-def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[LogLine, ...]:
-    """Select the last log lines before the failure and the first ones after it.
-
-    A per-node limit keeps one verbose node from displacing the others.
-    """
-    counts: dict[str, int] = {}
-    before: list[LogLine] = []
-    for line in reversed(lines):
-        if line.time <= failure_time and line.text.strip() and len(before) < MAX_LOG_LINES_BEFORE:
-            counts[line.node] = counts.get(line.node, 0) + 1
-            before += [line] if counts[line.node] <= MAX_LOG_LINES_PER_NODE else []
-    after = [line for line in lines if failure_time < line.time <= failure_time + SECOND][
-        :MAX_LOG_LINES_AFTER
-    ]
-    selected = {
-        (entry.node, entry.time, entry.text): entry for entry in (*reversed(before), *after)
-    }.values()
-    return tuple(
-        replace(line, text=strip_control_chars(line.text[:MAX_LINE_CHARS])) for line in selected
-    )
 
 
 # Rendering as Markdown

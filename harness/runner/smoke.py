@@ -43,7 +43,11 @@ from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.libraries import prepare_dependencies
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.store.node_logs import list_nodes_with_logs, read_node_log
+from weaklink.harness.store.node_logs import (
+    list_nodes_with_logs,
+    read_node_log,
+    separate_stack_dumps,
+)
 from weaklink.harness.store.run_result import COMPLETENESS_CHECK
 
 # A workload that chooses its operations at random runs until each has worked, within these limits.
@@ -388,5 +392,7 @@ def _read_log_tails(directory: Path) -> dict[str, list[str]]:
     return {
         node: shorten_stack_traces(lines)[-LOG_TAIL_LINES:]
         for node in list_nodes_with_logs(directory)
-        if (lines := [line.text for line in read_node_log(directory, node)])
+        if (
+            lines := [line.text for line in separate_stack_dumps(read_node_log(directory, node))[0]]
+        )
     }

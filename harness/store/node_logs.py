@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from weaklink.harness.base.crash_log_parser import DUMP_BEGINS, DUMP_ENDS
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log_patterns import ANSI_COLOR
@@ -78,6 +79,24 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
     if samples:
         timed = _apply_live_prefixes(node, _timestamp_from_samples(texts, samples))
     return [LogLine(node, time, number, text) for number, (time, text) in enumerate(timed, 1)]
+
+
+def separate_stack_dumps(lines: Iterable[LogLine]) -> tuple[list[LogLine], list[list[LogLine]]]:
+    """Return the nodes' own lines, and each stack dump that the driver took, with its markers."""
+    own_lines = []
+    dumps = []
+    open_dumps: dict[NodeId, list[LogLine]] = {}
+    for line in lines:
+        if line.node in open_dumps:
+            open_dumps[line.node].append(line)
+            if line.text == DUMP_ENDS:
+                del open_dumps[line.node]
+        elif line.text == DUMP_BEGINS:
+            open_dumps[line.node] = [line]
+            dumps.append(open_dumps[line.node])
+        else:
+            own_lines.append(line)
+    return own_lines, dumps
 
 
 def _timestamp_from_samples(

@@ -64,6 +64,12 @@ RESPONSE_TIMEOUT_S = 10.0  # For a running node to report its state or its clock
 MIN_REPORTED_LAG_S = 1.0  # Background work can make replicas differ for a moment.
 DUMP_RETRY_DELAY_S = 0.3
 EXIT_POLLS = 100  # How often to check, every 10 ms, whether a full disk has made a node exit.
+_HANG_CODES = (
+    ErrorCode.NODE_START_TIMEOUT,
+    ErrorCode.NODE_UNRESPONSIVE,
+    ErrorCode.DUMP_FAILED,
+    ErrorCode.SETUP_REQUEST_FAILED,
+)
 
 
 class LiveCluster(ABC):
@@ -75,6 +81,7 @@ class LiveCluster(ABC):
         link_fault_tags: The tags of the active link faults.
         node_failures: Failures that are attributed to the nodes.
         infrastructure_errors: Failures that are not attributed to the nodes.
+        hung_nodes: The nodes whose stacks to take at the end of the run.
         secret: Authenticates the run's connections. It is sent only through control pipes.
         failed: Completes with an error when a host or the fabric is lost.
         is_sandboxed: Whether another process isolates the controller, and handles its signals.
@@ -101,6 +108,7 @@ class LiveCluster(ABC):
         self.link_fault_tags: set[str] = set()
         self.node_failures: list[ErrorInfo] = []
         self.infrastructure_errors: list[ErrorInfo] = []
+        self.hung_nodes: set[NodeId] = set()
         self._node_notes: dict[tuple[NodeId, NoteCode], RunNote] = {}
         self.secret = secrets.token_bytes(32)
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -304,6 +312,19 @@ class LiveCluster(ABC):
         if catch_up := getattr(self.hosts, "fetch_new_logs", None):
             await catch_up()
 
+    async def dump_hung_nodes(self, errors: Sequence[ErrorInfo]) -> None:
+        """Log the stacks of `hung_nodes`, and of the nodes that `errors` report as not answering.
+
+        Only `close` may follow, because this can end the nodes.
+        """
+        silent = {error.fields.get("node") for error in errors if error.code in _HANG_CODES}
+        members = [
+            member for node, member in self._nodes.items() if node in self.hung_nodes | silent
+        ]
+        if members:
+            self._supervisor.close()
+            await asyncio.gather(*(member.dump_stacks() for member in members))
+
     # Faults
 
     async def terminate(self, node: NodeId, grace: Nanos) -> ActionResult:
@@ -316,7 +337,8 @@ class LiveCluster(ABC):
         member = self._nodes[node]
         evidence = await self._supervisor.kill(member)
         status = -evidence["signal"] if "signal" in evidence else evidence["exit"]
-        if find_fatal_signal(status) in PROGRAM_ERROR_SIGNALS - {member.stop_signal}:
+        has_crashed = find_fatal_signal(status) in PROGRAM_ERROR_SIGNALS - {member.stop_signal}
+        if has_crashed and not member.was_dumped:
             if not (may_be_refusal(status) and self._has_unusable_disk(node)):
                 event = f"crashed while it was being stopped ({describe_exit_status(status)})"
                 error = await member.make_error(ErrorCode.NODE_CRASHED, event, exit_status=status)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, Unpack
 
 from msgspec.structs import replace
@@ -13,7 +13,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, InfrastructureError
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.hosts.host import ControlPipe, Host, ProcessHandle, ProcessSpec
+from weaklink.harness.drivers.live.hosts import stack_dump
+from weaklink.harness.drivers.live.hosts.host import (
+    ControlPipe,
+    Host,
+    NativeProcess,
+    ProcessHandle,
+    ProcessSpec,
+)
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId
 
@@ -38,6 +45,7 @@ class ClusterMember:
         self.paused = False
         self.incarnation = 0
         self.killed = False  # A fault stopped the process, so its exit is not a crash.
+        self.was_dumped = False  # Its stacks were taken, so its exit is not a crash either.
         self.write_rejected = False  # Its full disk rejected a write.
         self.out_of_space = False  # It exited because a fault had filled its disk.
         # Set when the process exits unexpectedly, and resolved once its exit code is known.
@@ -47,6 +55,7 @@ class ClusterMember:
         self.ready_log_offset = 0  # Where the search for the text of a health check starts.
         self._inspected_log_size = 0
         self._log_start = 0  # Earlier incarnations wrote the bytes before this offset.
+        self._working_directory = self.directory
         self._response: asyncio.Future[Any] | None = None
 
     @property
@@ -76,8 +85,10 @@ class ClusterMember:
         """
         self.incarnation += 1
         self.crash_error = None
+        self.was_dumped = False
         self._log_start = self._inspected_log_size
         self.killed = self.paused = self.out_of_space = self.write_rejected = False
+        self._working_directory = spec.cwd or self.directory
         variables = {
             **spec.environment,
             **antithesis_assertions.assertion_output_env(self.log_directory, self.incarnation),
@@ -154,6 +165,11 @@ class ClusterMember:
             lines, fields["fatal_error"], self._inspected_log_size = await self.host.call(
                 host_files.inspect_log, self.log_path, self._log_start
             )
+            if code in (ErrorCode.NODE_CRASHED, ErrorCode.NODE_START_FAILED):
+                if trace := await self.host.call(
+                    host_files.read_crash_stack, self.log_path, self._log_start
+                ):
+                    fields["stack_trace"] = trace
         except InfrastructureError as error:
             lines = f"({error})"
         fields |= {"node": self.name, "log_path": self.log_path, "log_tail": lines}
@@ -188,6 +204,21 @@ class ClusterMember:
                 log_tail=lines,
                 fatal_error=fatal_error,
             )
+
+    async def dump_stacks(self) -> None:
+        """Append the stacks of the node's processes to its log, if possible. This may end them."""
+        if isinstance(self.process, NativeProcess) and not self.was_dumped:
+            self.was_dumped = True
+            with suppress(InfrastructureError, OSError):  # No verdict depends on the stacks.
+                await self.process.dump_stacks(self.log_path)
+
+    async def read_core_stack(self, process: ProcessHandle) -> str:
+        """Return the stack in the core file of a process that has crashed, or "" without one."""
+        if isinstance(process, NativeProcess):
+            directories = [self._working_directory, self.data_dir]
+            with suppress(InfrastructureError):
+                return await self.host.call(stack_dump.read_core_stack, process.pid, directories)
+        return ""
 
     async def update_peak_memory(self) -> None:
         """Update the node's peak memory use."""

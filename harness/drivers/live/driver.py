@@ -28,6 +28,7 @@ from weaklink.harness.contracts.driver import (
     DriverConfig,
     DriverResult,
     DriverStatus,
+    DumpStacksCommand,
     InjectCommand,
     InterpreterPort,
     InvokeCommand,
@@ -152,7 +153,7 @@ class LiveRun:
             await cluster.sync_remote_logs()
             self._report_status()
             errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
-            return DriverResult(
+            result = DriverResult(
                 node_states,
                 None,
                 metrics,
@@ -161,6 +162,11 @@ class LiveRun:
                 gaps=cluster.find_gaps(),
                 clock_span=clock_span,
             )
+            await cluster.dump_hung_nodes(cluster.node_failures)
+            return result
+        except InfrastructureError as error:
+            await cluster.dump_hung_nodes([error.info])
+            raise
         finally:
             await self._cancel_work()
             await self._close(earlier_error=sys.exception())
@@ -262,6 +268,8 @@ class LiveRun:
             self._spawn_injection(self._submit(command.op))
         elif isinstance(command, AwaitReplicasCommand):
             self._spawn_injection(self._await_replicas())
+        elif isinstance(command, DumpStacksCommand):
+            self._cluster.hung_nodes.update(command.nodes)
         else:
             self._finished.set_result(None)
 

@@ -111,6 +111,8 @@ RELAY_WARNING = (
     "addresses"
 )
 _SIGNAL_DELAY_S = 2.0  # How long a node that a command has signaled may take to be seen as dead.
+# The startup timeout expires only while a node has its peers.
+_UNRELATED_TO_PEERS = (ErrorCode.PORT_IN_USE, ErrorCode.NODE_START_TIMEOUT)
 
 
 class ExternalCluster(LiveCluster):
@@ -319,8 +321,8 @@ class ExternalCluster(LiveCluster):
                 self._supervisor.run_in_background(self._monitor_start(member, member.incarnation))
             else:
                 self._starting_nodes.discard(node)
-        except InfrastructureError:
-            await self._abandon_start(member)
+        except InfrastructureError as error:
+            await self._abandon_start(member, error)
             raise
         if wait_until_ready and not is_starting:
             is_starting = not await self._probe.wait_for_restart(
@@ -400,16 +402,15 @@ class ExternalCluster(LiveCluster):
             self._starting_nodes.discard(member.name)
         except InfrastructureError as error:
             if member.incarnation == incarnation and not member.killed:
-                await self._abandon_start(member)
+                await self._abandon_start(member, error)
                 if not self.has_disabling_disk_fault(member.name):
                     await self.record_node_failure(member.name, error)
         finally:
             self._monitored_starts.remove(member)
 
-    async def _abandon_start(self, member: ClusterMember) -> None:
+    async def _abandon_start(self, member: ClusterMember, error: InfrastructureError) -> None:
         """Kill a node that failed to start, and note whether a full disk was the cause."""
-        if member.process is not None:
-            await self._supervisor.reap(member)
+        await self._supervisor.abandon(member, error)
         member.out_of_space = await self._launcher.ran_out_of_space(member, 0)
 
     def _is_held_back(self, member: ClusterMember) -> bool:
@@ -572,7 +573,7 @@ class ExternalCluster(LiveCluster):
                 self._crash_loops.record_clean_exit(node)
             else:
                 self._check_crash_loop(node, error)
-        elif error.code == ErrorCode.PORT_IN_USE or not self._is_cut_off(member):
+        elif error.code in _UNRELATED_TO_PEERS or not self._is_cut_off(member):
             await super().record_node_failure(node, error)
         else:
             context = "other nodes were down or partitioned at the time"
@@ -819,6 +820,7 @@ class ExternalCluster(LiveCluster):
             await asyncio.sleep(FINAL_DUMP_RETRY_DELAY_S)
         if self._nodes[node].process is not None:
             self._unreadable_nodes.add(node)
+            self.hung_nodes.add(node)
         return None
 
     async def collect_metrics(self) -> dict[str, Any]:

@@ -184,6 +184,8 @@ class ReadinessProbe:
         if member.crash_error is not None:
             crash = await asyncio.shield(member.crash_error)
             error = error.with_context(exit_status=crash.info.fields["exit_status"])
+            if trace := crash.info.fields.get("stack_trace"):
+                error = error.with_context(stack_trace=trace)
         hints = list(await self._network.unreachable_service_hints(member.host))
         if "no new privileges" in error.info.fields.get("log_tail", ""):  # As sudo reports it.
             hints.append(

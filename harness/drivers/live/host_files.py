@@ -13,9 +13,11 @@ from pathlib import Path
 
 from weaklink.harness.base.crash_log_parser import (
     SEARCHED_BYTES,
+    find_crash_stack,
     find_fatal_error,
     find_go_signal,
     shorten_stack_traces,
+    skip_stack_dumps,
 )
 from weaklink.harness.base.errors import truncate_middle
 
@@ -28,10 +30,10 @@ def read_tail(path: str, max_lines: int = 8) -> str:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(max(0, size - SEARCHED_BYTES))
-            lines = file.read(SEARCHED_BYTES).decode(errors="replace").splitlines()
+            text = file.read(SEARCHED_BYTES).decode(errors="replace")
     except OSError as error:
         return f"(cannot be read: {error.strerror})"
-    lines = shorten_stack_traces(lines)[-max_lines:]
+    lines = shorten_stack_traces(skip_stack_dumps(text).splitlines())[-max_lines:]
     return "\n  ".join(["", *map(truncate_middle, lines)]) if lines else "(empty)"
 
 
@@ -43,6 +45,12 @@ def inspect_log(path: str, start: int = 0) -> tuple[str, str, int]:
     """
     text, size = _read_log_end(path, start)
     return read_tail(path), find_fatal_error(text), size
+
+
+def read_crash_stack(path: str, start: int) -> str:
+    """Return the stack trace that ends a log after byte `start`, or ""."""
+    text, _ = _read_log_end(path, start)
+    return find_crash_stack(text)
 
 
 def find_logged_signal(path: str, start: int) -> str:
@@ -59,7 +67,7 @@ def _read_log_end(path: str, start: int) -> tuple[str, int]:
             text = file.read(SEARCHED_BYTES).decode(errors="replace")
     except OSError:
         return "", 0
-    return text, size
+    return skip_stack_dumps(text), size
 
 
 def make_directory(directory: str) -> None:

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.fatal_signals import describe_exit_status
+from weaklink.harness.base.fatal_signals import PROGRAM_ERROR_SIGNALS, describe_exit_status
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ProcessHandle
@@ -96,10 +96,17 @@ class NodeSupervisor:
             await self.spawn(member, launcher)
             await launcher.configure(member)
             await launcher.activate(member, origin)
-        except InfrastructureError:
-            if member.process is not None:
-                await self.reap(member)
+        except InfrastructureError as error:
+            await self.abandon(member, error)
             raise
+
+    async def abandon(self, member: ClusterMember, error: InfrastructureError) -> None:
+        """Kill a node whose start has failed with `error`. If it hangs, take its stacks first."""
+        process = member.process
+        if error.code == ErrorCode.NODE_START_TIMEOUT:
+            await member.dump_stacks()
+        if process is not None and member.process is process and not member.killed:
+            await self.reap(member)
 
     async def request_shutdown(self, member: ClusterMember, grace: Nanos) -> None:
         """Send a node its stop signal, and wait up to `grace` for its main process to exit."""
@@ -162,7 +169,7 @@ class NodeSupervisor:
     ) -> None:
         """Wait for a node's process to exit, and report a crash unless a fault stopped it."""
         await process.exited.wait()
-        if self._closed or member.killed or member.process is not process:
+        if self._closed or member.killed or member.was_dumped or member.process is not process:
             return
 
         crash_error = member.crash_error = asyncio.get_running_loop().create_future()
@@ -176,6 +183,9 @@ class NodeSupervisor:
         error = await member.make_error(
             ErrorCode.NODE_CRASHED, f"exited unexpectedly ({status})", exit_status=code
         )
+        if -code in PROGRAM_ERROR_SIGNALS and "stack_trace" not in error.info.fields:
+            if trace := await member.read_core_stack(process):
+                error = error.with_context(stack_trace=trace)
         crash_error.set_result(error)
         is_accounted_for = member.fail_request(error) or member.out_of_space
         await self._on_exit(member, None if is_accounted_for else error)

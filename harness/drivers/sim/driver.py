@@ -23,6 +23,7 @@ from weaklink.harness.contracts.driver import (
     DriverConfig,
     DriverResult,
     DriverStatus,
+    DumpStacksCommand,
     InjectCommand,
     InterpreterPort,
     InvokeCommand,
@@ -350,7 +351,7 @@ class SimRun:
                 self._is_workload_running = False
                 self._wake_id += 1
                 sim.schedule(sim.now + self._options.cooldown, self._await_members, self.time())
-            else:
+            elif kind is not DumpStacksCommand:
                 return True
         commands.clear()
         return False

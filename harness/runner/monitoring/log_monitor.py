@@ -27,7 +27,13 @@ from weaklink.harness.history.antithesis_assertions import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, STUB_CALL_F, Op, observation
 from weaklink.harness.plan.schema import LogRules
-from weaklink.harness.store.node_logs import NODE_LOG_FILE, LogGrowthTracker, LogLine, read_node_log
+from weaklink.harness.store.node_logs import (
+    NODE_LOG_FILE,
+    LogGrowthTracker,
+    LogLine,
+    read_node_log,
+    separate_stack_dumps,
+)
 
 MIN_POLL_INTERVAL = 5 * MS  # Raised to 1 ms per node in larger clusters.
 # Context of a forbidden line. More follows it, because that is where a stack trace is.
@@ -151,12 +157,13 @@ def find_forbidden_lines(
     except UserError as error:
         yield observation(LOGGED_F, None, node=node, error=str(error))
         return
+    own_lines, _ = separate_stack_dumps(log[:max_lines])
     allowed = [LogPattern(pattern) for pattern in rules.allow]
     for pattern in rules.forbid:
         search = LogPattern(pattern).search
         matches: list[LogLine] = []
         try:
-            for line in log[:max_lines]:
+            for line in own_lines:
                 if search(line.text) is None:
                     continue
                 if all(allow.search(line.text) is None for allow in allowed):

@@ -139,6 +139,15 @@ class SupportsHealthCheck(Protocol):
         ...
 
 
+@runtime_checkable
+class NativeProcess(Protocol):
+    """An ordinary process of its host, unlike a container or a simulated process."""
+
+    async def dump_stacks(self, log_path: str) -> None:
+        """Append the stacks of the process and its descendants to a log. This may end them."""
+        ...
+
+
 class LocalCallMixin:
     """The implementation of `Host.call` for hosts that share the controller's file system."""
 

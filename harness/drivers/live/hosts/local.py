@@ -29,7 +29,13 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
 from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live import control_channel
-from weaklink.harness.drivers.live.hosts import libc, process_tree, shared_memory, unshare
+from weaklink.harness.drivers.live.hosts import (
+    libc,
+    process_tree,
+    shared_memory,
+    stack_dump,
+    unshare,
+)
 from weaklink.harness.drivers.live.hosts.capability_probe import (
     check_can_drop_root,
     python_path_variables,
@@ -368,6 +374,9 @@ class LocalProcess:
         await asyncio.to_thread(transition, [self.root])
         self._is_tree_killed = state == KILLED
 
+    async def dump_stacks(self, log_path: str) -> None:
+        await asyncio.to_thread(stack_dump.dump_stacks, self.pid, log_path)
+
     async def reap(self) -> int:
         """Kill what remains of the process and its descendants, and return its exit code."""
         if not self._is_tree_killed and not self.is_reaped:
@@ -612,4 +621,8 @@ class RunReaper(ReaperProcess):
 
 def _python_variables() -> dict[str, str]:
     paths = [str(Path(entry).resolve()) if not entry else entry for entry in sys.path]
-    return {"PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)), "PYTHONUNBUFFERED": "1"}
+    return {
+        "PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)),
+        "PYTHONUNBUFFERED": "1",
+        "PYTHONFAULTHANDLER": "1",  # Print the stacks on a fatal signal.
+    }

@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.hosts import agent_protocol, code_archive, ssh_upload
+from weaklink.harness.drivers.live.hosts import agent_protocol, code_archive, ssh_upload, stack_dump
 from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, SshChannelTransport
 from weaklink.harness.drivers.live.hosts.host import CommandResult, ControlPipe, Host, ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import (
@@ -84,6 +84,9 @@ class RemoteProcess:
         await self._agent.request(
             lambda n: agent_protocol.SetProcessState(n, self._process_id, state)
         )
+
+    async def dump_stacks(self, log_path: str) -> None:
+        await self._agent.call(stack_dump.dump_stacks, self.pid, log_path)
 
     async def reap(self) -> int:
         """Kill the process tree and return the exit code, which is -9 if the host was lost."""
