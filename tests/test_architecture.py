@@ -63,6 +63,7 @@ IO_BOUNDARY = (
     "weaklink.harness.history.recorder",
     "weaklink.harness.packages.installation",
     "weaklink.harness.packages.installer_main",
+    "weaklink.harness.packages.inventory",
     "weaklink.apps.compose.compose_trial",
     "weaklink.harness.runner.executors.dask_executor",
     "weaklink.harness.runner.executors.descendants",

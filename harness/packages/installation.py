@@ -2,7 +2,8 @@
 
 Packages embed their location, so they cannot be installed elsewhere and then renamed. An
 installation is instead complete once its manifest exists, and is never changed afterwards. Whoever
-holds its lock deletes a directory without a manifest, and starts again.
+holds its lock deletes a directory without a manifest, and starts again. A complete installation
+that is damaged later is an error. It is not replaced, because other runs may be using it.
 """
 
 from __future__ import annotations
@@ -27,6 +28,11 @@ from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.install_hints import require_libraries
 from weaklink.harness.base.log import log_warning, redact
 from weaklink.harness.base.project_imports import make_import_variables
+from weaklink.harness.packages.inventory import (
+    InstalledFile,
+    find_damaged_files,
+    list_installed_files,
+)
 from weaklink.harness.packages.spec import InstalledPackage, PackageSource, PackageSpec
 
 CHANNEL_VARIABLE = "WEAKLINK_CONDA_CHANNEL"  # The URL of a mirror of conda-forge.
@@ -35,6 +41,7 @@ _INSTALLER_LIBRARIES = {
     PackageSource.CONDA: ("rattler", "py-rattler"),
     PackageSource.PYPI: ("pip", "pip"),
 }
+_LAYOUT_VERSION = 2  # Part of a directory's name. Version 1 had no inventory.
 _OTHER_CACHE_HINT = "set XDG_CACHE_HOME to another directory"
 _FULL_DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT)
 # Installers do not always pass on why a write failed. With less space, the disk is to blame.
@@ -78,6 +85,7 @@ class Installation:
         self.conda_prefix = self.directory / "conda"
         self.virtual_environment = self.directory / "venv"
         self._manifest = self.directory / "manifest.json"
+        self._inventory = self.directory / "inventory.json"
 
     def select_specs(self, source: PackageSource) -> list[PackageSpec]:
         """Return the packages that come from one registry."""
@@ -111,13 +119,14 @@ class Installation:
             return ()
 
     def install(self) -> None:
-        """Install the packages, unless the cache has them.
+        """Install the packages, or verify their files if the cache has them.
 
         Raises:
             UserError: If a registry does not have a package or its version.
-            InfrastructureError: If the installation fails for another reason.
+            InfrastructureError: If the installation fails for another reason, or is damaged.
         """
         if self.read_manifest():
+            self._verify_files()
             return
         installers = dict(_INSTALLER_LIBRARIES[spec.source] for spec in self.specs)
         require_libraries(f"installing {self}", installers, extra="versions")
@@ -133,9 +142,30 @@ class Installation:
     def __str__(self) -> str:
         return ", ".join(map(str, self.specs))
 
+    def _verify_files(self) -> None:
+        """Raise if a file has changed. The machine's own program or library could run instead."""
+        try:
+            files = msgspec.json.decode(self._inventory.read_bytes(), type=list[InstalledFile])
+        except (OSError, msgspec.DecodeError):
+            damaged = [self._inventory.name]
+        else:
+            damaged = find_damaged_files(self.directory, files)
+        if damaged:
+            raise InfrastructureError(
+                f"the installation of {self} is damaged: {min(damaged)} is missing or has changed. "
+                f"Delete {self.directory} to install it again",
+                code=ErrorCode.INSTALL_FAILED,
+            )
+
     def _make_name(self) -> str:
         """Return a directory name that differs whenever the installed files must."""
-        identity = [self.specs, self.channel, os.uname().machine, str(get_cache_directory())]
+        identity = [
+            _LAYOUT_VERSION,
+            self.specs,
+            self.channel,
+            os.uname().machine,
+            str(get_cache_directory()),
+        ]
         if self.select_specs(PackageSource.PYPI):
             identity += [os.path.realpath(sys.executable), sysconfig.get_python_version()]
         digest = hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:10]
@@ -158,6 +188,7 @@ class Installation:
                 raise UserError(report.error)
             if report.error:
                 raise self._make_error(report.error)
+            self._inventory.write_bytes(msgspec.json.encode(list_installed_files(self.directory)))
             self._manifest.write_bytes(msgspec.json.encode(report.packages))
         except BaseException:
             shutil.rmtree(self.directory, ignore_errors=True)

@@ -110,8 +110,7 @@ def _is_in_packages(requirement: HostRequirement, service: ExternalSystem) -> bo
     for spec in installation.specs:
         if spec.name + spec.extras in (requirement.conda, requirement.pypi):
             raise InfrastructureError(
-                f"{spec} has no program {requirement.name}: choose another version, or delete "
-                f"{installation.directory} to install it again",
+                f"{spec} has no program {requirement.name}: choose another version",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=requirement.name,
             )

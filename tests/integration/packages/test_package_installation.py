@@ -138,6 +138,35 @@ def test_remains_of_a_killed_installation_are_replaced() -> None:
     assert run_store(installation) == "1.2"
 
 
+@pytest.mark.parametrize(
+    "damage",
+    [
+        ": > conda/bin/store",
+        "rm conda/bin/store",
+        "chmod -x conda/bin/store",
+        r"printf '#!/bin/sh\necho 2.0' > conda/bin/store; touch -t 200102030405 conda/bin/store",
+        "ln -sf /bin/sh conda/bin/store",
+        ": > inventory.json",
+    ],
+)
+def test_damaged_installation_is_an_error(damage: str) -> None:
+    installation = Installation(["store=1.2"])
+    installation.install()
+    subprocess.run(damage, shell=True, check=True, cwd=installation.directory)
+    with pytest.raises(InfrastructureError, match=damage.split()[-1]) as raised:
+        installation.install()
+    assert raised.value.code == ErrorCode.INSTALL_FAILED
+
+
+def test_new_modification_times_and_added_files_are_not_damage() -> None:
+    installation = Installation(["store=1.2"])
+    installation.install()
+    (installation.conda_prefix / "bin/store").touch()
+    (installation.conda_prefix / "store.log").touch()
+    installation.install()
+    assert run_store(installation) == "1.2"
+
+
 class HeldDownload:
     """Lets a test act while a package is being downloaded."""
 
