@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -29,6 +30,7 @@ from weaklink.harness.store.matrix_record import (
 from weaklink.harness.store.run_directory import write_atomic
 
 MAX_LISTED_RUNS = 10  # For each cell. The CSV file has all of them.
+_SIGNED_NUMBER = re.compile(r"[+-]\d+(\.\d+)?")
 
 
 def write_matrix_report(directory: Path, record: MatrixRecord) -> None:
@@ -80,10 +82,20 @@ def format_matrix_csv(record: MatrixRecord) -> str:
     dimensions = [f"matrix.{name}" if name in names else name for name in record.dimensions]
     output = io.StringIO()
     writer = csv.writer(output, lineterminator="\n")
-    writer.writerow([*dimensions, *names, "directory", "reproduce"])
+    writer.writerow(map(_escape_formula, [*dimensions, *names, "directory", "reproduce"]))
     for run, values in rows:
-        writer.writerow([*run.cell, *map(values.get, names), run.directory, run.reproduce])
+        cells = [*run.cell, *map(values.get, names), run.directory, run.reproduce]
+        writer.writerow(map(_escape_formula, cells))
     return output.getvalue()
+
+
+def _escape_formula(cell: object) -> object:
+    """Put an apostrophe before text that a spreadsheet would evaluate. Numbers are kept."""
+    if not isinstance(cell, str) or _SIGNED_NUMBER.fullmatch(cell):
+        return cell
+    if cell.lstrip().startswith(("=", "+", "-", "@")):
+        return f"'{cell}"
+    return cell
 
 
 def _list_figures(run: MatrixRun) -> Iterator[dict[str, Any]]:

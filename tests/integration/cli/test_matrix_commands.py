@@ -148,3 +148,14 @@ def test_live_cells_print_their_verdicts(capsys: pytest.CaptureFixture[str]) -> 
     invoke("run plan.yaml --driver live")
     output = capsys.readouterr().out
     assert re.findall(r"^[A-Z]+  plan  \(nodes=(\d), live", output, re.MULTILINE) == ["1", "2"]
+
+
+@pytest.mark.usefixtures("no_plot")
+def test_csv_file_has_no_formulas() -> None:
+    labels = ["=1+1", "-1+1", "@sum", "-1.5", "a-b"]
+    values = {label: {"rate": rate} for rate, label in enumerate(labels, 50)}
+    Path("plan.yaml").write_text(json.dumps({**PLAN, "matrix": {"case": values}}))
+    assert invoke("run plan.yaml --jobs 1") == 0
+    (file,) = RESULTS.glob("matrices/*/runs.csv")
+    rows = csv.DictReader(file.read_text().splitlines())
+    assert {row["case"] for row in rows} == {"'=1+1", "'-1+1", "'@sum", "-1.5", "a-b"}
