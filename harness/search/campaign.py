@@ -8,7 +8,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import islice, product
@@ -68,7 +68,7 @@ from weaklink.harness.search.time_budget import CampaignBudget
 from weaklink.harness.store import campaign_stats, failure_db
 from weaklink.harness.store.acceptance_history import find_obsolete_reasons
 from weaklink.harness.store.campaign_stats import PlanFileTally, is_simulated
-from weaklink.harness.store.job_status import stamp_workflow_run
+from weaklink.harness.store.job_status import record_unsaved_results, stamp_workflow_run
 from weaklink.harness.store.run_directory import (
     PLAN_FILE,
     delete_run_directory,
@@ -199,6 +199,7 @@ class Campaign(Generic[R]):
         self._stats.session_id = campaign_stats.get_session_id()
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
+        self._has_unsaved_stats = False
         self._jobs = options.executor.parallelism(source.plans)
         self._budget = CampaignBudget(self._start, options.max_time / SECOND, max(1, self._jobs))
         self._unreported_shrinks: deque[ShrinkStarted] = deque()
@@ -229,6 +230,12 @@ class Campaign(Generic[R]):
             for signature, stats in self._stats.failures.items():
                 stats.accepted_reason = reasons.get(signature, stats.accepted_reason)
             self._save_failures()
+            if self._has_unsaved_stats:
+                log_warning(
+                    f"{self._stats_file} cannot be written: these runs are not counted, "
+                    "so the search cannot pass"
+                )
+                record_unsaved_results(self._results_dir)
 
             try:
                 events.append(SearchFinished(self._source.finish(self._build_result())))
@@ -580,12 +587,17 @@ class Campaign(Generic[R]):
     def _save_stats(self) -> None:
         """Write the run statistics to disk, so that they survive if this process is killed."""
         self._stats.ended = datetime.now().astimezone()
-        if self._outcomes:
-            with suppress(OSError, UserError):  # `_load_triage` reports this failure.
-                ensure_inside(self._results_dir, self._stats_file)
-                self._stats_file.parent.mkdir(parents=True, exist_ok=True)
-                write_json(self._stats_file, self._stats)
-                stamp_workflow_run(self._results_dir)
+        if not self._outcomes:
+            return
+        try:
+            ensure_inside(self._results_dir, self._stats_file)
+            self._stats_file.parent.mkdir(parents=True, exist_ok=True)
+            write_json(self._stats_file, self._stats)
+        except (OSError, UserError):
+            self._has_unsaved_stats = True  # A later attempt may still succeed.
+        else:
+            self._has_unsaved_stats = False
+            stamp_workflow_run(self._results_dir)
 
     def _build_result(self) -> CampaignResult:
         tolerated = self._tolerated_exit_codes()
@@ -596,6 +608,8 @@ class Campaign(Generic[R]):
         ]
         gaps = self._source.list_gaps()
         exit_codes += [EXIT_UNKNOWN for gap in gaps if not gap.is_accepted]
+        if self._has_unsaved_stats:
+            exit_codes.append(EXIT_UNKNOWN)
         return CampaignResult(
             exit_code=combine_exit_codes(exit_codes or [EXIT_UNKNOWN]),
             runs=self._outcomes,
@@ -611,10 +625,8 @@ class Campaign(Generic[R]):
         )
 
     def _load_triage(self) -> TriageReport:
-        unsaved_stats = None if self._stats_file.is_file() else self._stats
-        if unsaved_stats:
-            log_warning(f"{self._stats_file} cannot be written: these runs are not counted")
-        return load_triage(self._results_dir, executable_name(), unsaved_stats)
+        unsaved = {self._stats_file: self._stats} if self._has_unsaved_stats else None
+        return load_triage(self._results_dir, executable_name(), unsaved)
 
     def _tolerated_exit_codes(self) -> tuple[int, ...]:
         """Return the nonzero exit codes that single runs may have without failing the command.

@@ -4,7 +4,7 @@ Nothing can be written when a command is killed or skipped. A command therefore 
 first and deletes it when it finishes, and saved results are stamped with their workflow run.
 A shard leaves a record when it finishes, and a merge records the jobs that it expected.
 Only a session ID shows that results are current, since a cache restores all these files.
-Write errors of a command that runs tests are ignored here, because saving the runs reports them.
+A command that cannot save something continues, and leaves a record that needs no free space.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 from msgspec.json import encode
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
@@ -46,7 +47,9 @@ _STAMP_FILE = "weaklink-workflow-run"
 _MERGE_FILE = "weaklink-merged-jobs"
 _SHARD_SUFFIX = ".shard"
 _EXIT_SUFFIX = ".exit"
+_UNSAVED_SUFFIX = ".weaklink-unsaved"
 _MAX_NAMED_SHARDS = 20
+_UNSAVED_PROBLEM = "could not save all its results. Its disk may be full; see its output"
 
 
 class _CommandMarker(Struct, frozen=True):
@@ -110,12 +113,14 @@ class JobStatus(Struct, frozen=True):
         unfinished: The names of its commands that have not ended with a verdict.
         missing_shards: A sentence for each command of which only some shards have finished.
         merged_jobs: The jobs from which the latest session was merged.
+        has_unsaved_results: Whether one of its commands could not save something.
     """
 
     has_results: bool
     unfinished: tuple[str, ...] = ()
     missing_shards: tuple[str, ...] = ()
     merged_jobs: tuple[MergedJob, ...] = ()
+    has_unsaved_results: bool = False
 
     @property
     def failed_jobs(self) -> list[str]:
@@ -125,7 +130,7 @@ class JobStatus(Struct, frozen=True):
     @property
     def is_complete(self) -> bool:
         """Whether the latest session may be presented as the job's result."""
-        if self.unfinished or self.missing_shards:
+        if self.unfinished or self.missing_shards or self.has_unsaved_results:
             return False
         return self.has_results and not any(job.problem for job in self.merged_jobs)
 
@@ -136,7 +141,9 @@ class JobStatus(Struct, frozen=True):
         notes += [f"The job {job.name} {job.problem}." for job in self.merged_jobs if job.problem]
         notes += self.missing_shards
         notes += [f"The job {name} failed. See its output." for name in self.failed_jobs]
-        if not self.has_results:
+        if self.has_unsaved_results:
+            notes.append(f"This job {_UNSAVED_PROBLEM}.")
+        elif not self.has_results:
             notes.append("This job completed no run. Any saved results are from earlier jobs.")
         return notes
 
@@ -151,7 +158,7 @@ def load_job_status(results_dir: Path, sessions: Sequence[SessionSummary]) -> Jo
     own = _load_command_status(results_dir, sessions, _get_workflow_run())
     parts = load_session_status(results_dir, sessions)
     has_results = parts.has_results if parts.merged_jobs else own.has_results
-    return JobStatus(has_results, own.unfinished, parts.missing_shards, parts.merged_jobs)
+    return replace(parts, has_results=has_results, unfinished=own.unfinished)
 
 
 def load_session_status(results_dir: Path, sessions: Sequence[SessionSummary]) -> JobStatus:
@@ -159,7 +166,12 @@ def load_session_status(results_dir: Path, sessions: Sequence[SessionSummary]) -
     jobs = _load_merged_jobs(results_dir, sessions)
     has_results = not jobs or (bool(sessions) and any(job.runs for job in jobs))
     missing_shards = tuple(_describe_missing_shards(results_dir, sessions))
-    return JobStatus(has_results, missing_shards=missing_shards, merged_jobs=jobs)
+    return JobStatus(
+        has_results,
+        missing_shards=missing_shards,
+        merged_jobs=jobs,
+        has_unsaved_results=_has_unsaved_results(results_dir),
+    )
 
 
 def _load_command_status(
@@ -188,7 +200,9 @@ def assess_job(job_dir: Path, sessions: Sequence[SessionSummary]) -> MergedJob:
     runs = 0
     if status.has_results:
         runs = sum(session.runs for session in sessions if session.session_id == session_id)
-    if status.unfinished:
+    if _has_unsaved_results(job_dir):
+        problem = _UNSAVED_PROBLEM
+    elif status.unfinished:
         problem = f"did not finish its {join_with_conjunction(status.unfinished, 'and')} command"
     elif not sessions:
         problem = "left no results"
@@ -204,6 +218,39 @@ def record_exit_code(results_dir: Path, exit_code: int) -> None:
     if exit_code and (session_id := get_session_id()):
         path = results_dir / TALLIES_DIRECTORY / f"{exit_code}{_EXIT_SUFFIX}"
         _save(results_dir, path, _ExitRecord(exit_code, session_id))
+
+
+def record_unsaved_results(results_dir: Path) -> None:
+    """Record that the current job's results are incomplete, even if the disk is full.
+
+    The record is only a file name, because an empty file needs no data block. If there is no free
+    inode either, the stamp that shows the results to be current is renamed to it.
+    """
+    path = _get_unsaved_path(results_dir, _get_attempt())
+    with suppress(OSError, UserError):  # Then only the command's exit code can tell.
+        ensure_inside(results_dir, path)
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+        except OSError:
+            path.with_name(_STAMP_FILE).rename(path)
+
+
+def _get_unsaved_path(results_dir: Path, attempt: str) -> Path:
+    session = hashlib.sha256(os.fsencode(get_session_id())).hexdigest()[:12]
+    return results_dir / TALLIES_DIRECTORY / f"{session}-{attempt}{_UNSAVED_SUFFIX}"
+
+
+def _has_unsaved_results(results_dir: Path) -> bool:
+    return bool(_list_files(results_dir, _get_unsaved_path(results_dir, attempt="*").name))
+
+
+def check_job_records(job_dir: Path) -> None:
+    """Raise UserError if the record of a failed or unfinished command is damaged."""
+    for path in _list_files(job_dir, f"*{_EXIT_SUFFIX}"):
+        safe_read_json(path, _ExitRecord)
+    for path in _list_files(job_dir, f"*{UNFINISHED_SUFFIX}"):
+        safe_read_json(path, _CommandMarker)
 
 
 def _find_job_attempt(job_dir: Path) -> str:
@@ -294,7 +341,7 @@ def _describe_missing_shards(
 def stamp_run(run_dir: Path) -> None:
     """Record that a saved run belongs to the current session, if that has an ID."""
     if session_id := get_session_id():
-        _save(run_dir, run_dir / SESSION_ID_FILE, session_id)
+        _save(run_dir.parent.parent, run_dir / SESSION_ID_FILE, session_id)
         stamp_workflow_run(run_dir.parent.parent)
 
 
@@ -311,9 +358,7 @@ def mark_unfinished(results_dir: Path, command: str) -> Iterator[None]:
         yield
         return
     workflow_run = _get_workflow_run()
-    for earlier_path, earlier in _load_markers(results_dir).items():
-        if not workflow_run or earlier.workflow_run != workflow_run:
-            _delete(earlier_path, [])
+    _forget_earlier_jobs(results_dir, workflow_run)
     path = results_dir / TALLIES_DIRECTORY / f"{os.urandom(6).hex()}{UNFINISHED_SUFFIX}"
     new_directories = [parent for parent in path.parents if not os.path.lexists(parent)]
     _save(results_dir, path, _CommandMarker(command, datetime.now().astimezone(), workflow_run))
@@ -329,6 +374,15 @@ def mark_unfinished(results_dir: Path, command: str) -> Iterator[None]:
     _delete(path, new_directories)
 
 
+def _forget_earlier_jobs(results_dir: Path, workflow_run: str) -> None:
+    for path, marker in _load_markers(results_dir).items():
+        if not workflow_run or marker.workflow_run != workflow_run:
+            _delete(path, [])
+    for path in _list_files(results_dir, f"*{_UNSAVED_SUFFIX}"):
+        if not workflow_run or path != _get_unsaved_path(results_dir, _get_attempt()):
+            _delete(path, [])
+
+
 def _has_newer_format(results_dir: Path) -> bool:
     with suppress(OSError):
         try:
@@ -340,8 +394,12 @@ def _has_newer_format(results_dir: Path) -> bool:
 
 def _get_workflow_run() -> str:
     if run_id := get_session_id():
-        return f"{run_id}-{os.environ.get('GITHUB_RUN_ATTEMPT', '1')}"
+        return f"{run_id}-{_get_attempt()}"
     return ""
+
+
+def _get_attempt() -> str:
+    return os.environ.get("GITHUB_RUN_ATTEMPT", "1")
 
 
 def _load_stamp(results_dir: Path) -> str:
@@ -357,17 +415,27 @@ def _load_markers(results_dir: Path) -> dict[Path, _CommandMarker]:
 
 def _load_files(results_dir: Path, suffix: str, record_type: type[T]) -> dict[Path, T]:
     records = {}
-    with suppress(OSError):
-        for path in (results_dir / TALLIES_DIRECTORY).glob(f"*{suffix}"):
-            with suppress(UserError):
-                ensure_inside(results_dir, path)
-                records[path] = safe_read_json(path, record_type)
+    for path in _list_files(results_dir, f"*{suffix}"):
+        with suppress(UserError):
+            records[path] = safe_read_json(path, record_type)
     return records
 
 
+def _list_files(results_dir: Path, pattern: str) -> list[Path]:
+    paths = []
+    with suppress(OSError):
+        for path in (results_dir / TALLIES_DIRECTORY).glob(pattern):
+            with suppress(UserError):
+                ensure_inside(results_dir, path)
+                paths.append(path)
+    return paths
+
+
 def _save(results_dir: Path, path: Path, content: object) -> None:
-    with suppress(OSError, UserError):
+    try:
         _write(results_dir, path, content)
+    except (OSError, UserError):
+        record_unsaved_results(results_dir)
 
 
 def _write(results_dir: Path, path: Path, content: object) -> None:

@@ -22,6 +22,7 @@ from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     PLAN_FILE,
     format_directory_name,
+    open_atomic,
     safe_read_bytes,
     safe_read_json,
     write_atomic,
@@ -72,7 +73,7 @@ def copy_sweep_reports(job_dirs: Sequence[Path], results_dir: Path) -> None:
             if not _have_same_content(path, results_dir / relative_path):
                 changed[relative_path] = path
     for relative_path, path in changed.items():
-        shutil.copyfile(path, _prepare_target(results_dir, relative_path))
+        _copy_file(path, _prepare_target(results_dir, relative_path))
 
 
 def _copy_runs(job_dir: Path, results_dir: Path) -> dict[str, str]:
@@ -88,9 +89,15 @@ def _copy_runs(job_dir: Path, results_dir: Path) -> dict[str, str]:
             renamed[f"{plan}/{run_dir.name}"] = f"{plan}/{name}"
         for path in _walk_files(run_dir):
             target = _prepare_target(results_dir, Path(plan, name, path.relative_to(run_dir)))
-            if not target.exists():
-                shutil.copyfile(path, target)
+            # An earlier merge may have got a truncated copy of the same file.
+            if not target.exists() or target.stat().st_size < path.stat().st_size:
+                _copy_file(path, target)
     return renamed
+
+
+def _copy_file(source: Path, target: Path) -> None:
+    with source.open("rb") as original, open_atomic(target) as copy:
+        shutil.copyfileobj(original, copy)
 
 
 def _choose_run_name(run_dir: Path, started: datetime, plan_dir: Path) -> str:

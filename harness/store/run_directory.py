@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, BinaryIO, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -571,17 +571,24 @@ def write_json(path: Path, value: Any) -> None:
 
 
 def write_atomic(path: Path, content: bytes | str) -> None:
-    """Write a file atomically, by renaming a new file over `path`.
+    """Write a file with `open_atomic`."""
+    if isinstance(content, str):
+        content = content.encode("utf-8", "replace")
+    with open_atomic(path) as file:
+        file.write(content)
+
+
+@contextmanager
+def open_atomic(path: Path) -> Iterator[BinaryIO]:
+    """Open a new file, which is renamed over `path` if the block ends normally.
 
     An existing symbolic link or hard link is replaced, and never written through.
     """
-    if isinstance(content, str):
-        content = content.encode("utf-8", "replace")
     temp_path = path.with_name(f".{path.name}.{os.getpid()}")
     temp_path.unlink(missing_ok=True)
     try:
         with temp_path.open("xb") as file:  # Exclusive creation never follows a link.
-            file.write(content)
+            yield file
         os.replace(temp_path, path)
     finally:
         temp_path.unlink(missing_ok=True)

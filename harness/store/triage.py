@@ -180,20 +180,22 @@ class TriageReport(Struct, frozen=True):
 
 
 def load_triage(
-    results_dir: Path, executable: str = "weaklink", unsaved: RunTally | None = None
+    results_dir: Path, executable: str = "weaklink", unsaved: Mapping[Path, RunTally] | None = None
 ) -> TriageReport:
     """Summarize the failures in a results directory: grouped, and marked as new or known.
 
     Unreadable files are skipped, and nothing is written. Reproduction commands in the report start
-    with `executable`. `unsaved` holds the statistics of a campaign that has not been saved, which
-    are counted along with the saved ones.
+    with `executable`. `unsaved` holds statistics that could not be written to their files. They
+    replace what those files contain.
     """
     with gc_paused():
         runs = campaign_stats.load_run_summaries(results_dir)
-    campaigns = list(campaign_stats.load_tallies(results_dir).values())
+    campaigns = campaign_stats.load_tallies(results_dir)
     if unsaved:
-        campaigns.append(unsaved)
-    tallies = campaign_stats.group_into_sessions(campaigns, runs, campaign_stats.get_session_id())
+        campaigns.update(unsaved)
+    tallies = campaign_stats.group_into_sessions(
+        campaigns.values(), runs, campaign_stats.get_session_id()
+    )
     if not tallies:
         return TriageReport((), (), tuple(runs))
     acceptances = track_acceptances(tallies)

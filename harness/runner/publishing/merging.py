@@ -98,6 +98,7 @@ def _merge_directories(job_dirs: Sequence[Path], results_dir: Path) -> list[Merg
     for job_dir in job_dirs:
         try:
             _check_tallies(job_dir)
+            job_status.check_job_records(job_dir)
             results_merge.copy_job_results(job_dir, results_dir)
         except UserError as error:
             jobs.append(MergedJob(str(job_dir), problem=f"has unreadable results: {error}"))

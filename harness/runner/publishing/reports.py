@@ -9,6 +9,7 @@ from pathlib import Path
 from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import is_quiet, log_warning
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.report import junit
 from weaklink.harness.runner.reproduction.repro_command import executable_name
@@ -20,6 +21,7 @@ from weaklink.harness.store.job_status import (
     describe_unfinished_command,
     mark_unfinished,
     record_shard,
+    record_unsaved_results,
     stamp_workflow_run,
 )
 from weaklink.harness.store.run_result import RunResult
@@ -67,6 +69,8 @@ def write_reports(
     Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file. `gaps` are
     those of the runs as a whole.
     """
+    if any(note.code == NoteCode.RESULTS_NOT_SAVED for run in outcomes for note in run.notes):
+        record_unsaved_results(results_dir)
     if junit_path is not None:
         tests = list(map(junit.make_gap_test, gaps)) if outcomes else []
         junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes, tests)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
 from itertools import combinations_with_replacement
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 
@@ -229,3 +232,83 @@ def test_page_of_an_incomplete_night_is_readable(browser: Browser) -> None:
     assert main(["merge", "one", "<b>two", "--job-result", "lint=failure"]) == 1
     assert "<b>two" not in PAGE.read_text()
     assert browser.find_problems(PAGE.resolve()) == []
+
+
+def raise_disk_full(*_: object) -> None:
+    raise OSError(errno.ENOSPC, "No space left on device")
+
+
+def fail_writes(patch: pytest.MonkeyPatch, pattern: str) -> None:
+    """Make atomic writes fail for the files that match a pattern."""
+    replace_file = os.replace
+
+    def replace_unless_matching(source: Path, target: Path) -> None:
+        if Path(target).match(pattern):
+            raise_disk_full()
+        replace_file(source, target)
+
+    patch.setattr(os, "replace", replace_unless_matching)
+
+
+@pytest.mark.parametrize("has_inodes", [True, False])
+def test_failure_on_a_full_disk_keeps_only_that_attempt_from_passing(
+    has_inodes: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert search("job") == 0
+    with monkeypatch.context() as patch:
+        fail_writes(patch, "*")
+        if not has_inodes:
+            patch.setattr(Path, "touch", raise_disk_full)
+        assert search("job", *FAILING) == 1
+    assert search("job") == 0
+    assert main(["github", "--results-dir", "job"]) == 2
+    assert main(["merge", "job"]) == 2
+
+    monkeypatch.setenv("GITHUB_RUN_ATTEMPT", "2")
+    assert main(["merge", "job"]) == 2
+    assert search("job") == 0
+    assert main(["merge", "job"]) == 0
+
+
+@pytest.mark.parametrize("lost", ["results.json", "session-id"])
+def test_passing_run_that_was_not_saved_is_missing(
+    lost: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert search("job") == 0
+    with monkeypatch.context() as patch:
+        fail_writes(patch, lost)
+        main(["run", "b.yaml", "--results-dir", "job"])
+    assert main(["merge", "job"]) == 2
+
+
+def test_search_that_cannot_save_its_statistics_does_not_pass(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert search("job") == 0
+    fail_writes(monkeypatch, "job/sessions/*.json")
+    assert search("job") == 2
+    assert main(["merge", "job"]) == 2
+
+
+def test_truncated_exit_record_is_not_skipped() -> None:
+    assert search("job") == 0
+    Path("job/sessions/1.exit").touch()
+    assert main(["merge", "job"]) == 2
+
+
+def test_repeated_merge_has_whole_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    def copy_one_byte(source: BinaryIO, target: BinaryIO) -> None:
+        target.write(source.read(1))
+        raise_disk_full()
+
+    assert main(["run", "a.yaml", "--results-dir", "job"]) == 0
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "copyfileobj", copy_one_byte)
+        assert main(["merge", "job"]) == 254
+    assert not list(RESULTS.glob("a/*/*.*"))
+
+    assert main(["merge", "job"]) == 0
+    (history,) = RESULTS.glob("a/*/history.jsonl")
+    os.truncate(history, 10)
+    assert main(["merge", "job"]) == 0
+    assert history.read_bytes() == Path("job/latest/history.jsonl").read_bytes()
