@@ -84,6 +84,12 @@ class ColumnMapping:
         names = [self.settings.get(field) for field in DEFAULT_COLUMN_NAMES]
         return [*filter(None, names), *self.pattern_groups["only"], *self.pattern_groups["skip"]]
 
+    @property
+    def fallback_type(self) -> str | None:
+        """The event type that a pair such as `type.info=*` gives to all other values."""
+        members = self.pattern_groups["type"].items()
+        return next((name for name, patterns in members if "*" in patterns), None)
+
     def translate(self, group: str, cell: Any) -> str | None:
         """Map a table cell to an operation name (group "f") or an event type (group "type").
 

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import re
+
 from weaklink.harness.history.formats.column_mapping import DEFAULT_COLUMN_NAMES, ColumnMapping
 from weaklink.harness.history.formats.table_cells import is_null, parse_boolean
 from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
 from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable, normalize_column_name
-from weaklink.harness.history.op import INVOKE
 
 _COMPLETION_WORDS = frozenset({"return", "response", "complete", "completion", "end"})
+_OUTCOME_NAME = re.compile(
+    r"(^|[_.])"
+    r"(status|outcome|result|code|ok|success|failed|failure|err|errno|error|exception)"
+    r"($|[_.])"
+)
 
 
 def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
@@ -18,8 +24,6 @@ def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
     _find_columns(table)
     if null := mapping.settings.get("null"):
         table.clear_cells(null)
-    if data.is_typed:
-        _reject_unused_flags(table)
     _note_columns(table)
     return table
 
@@ -96,31 +100,50 @@ def _can_hold_field(table: MappedTable, field: str, name: str) -> bool:
     reads = [cell for f, cell in results if f in READ_OPS]
     if reads and all(map(is_null, reads)):  # The reads returned no value.
         return False
+    if table.mapping.fallback_type and "type" not in table.mapping.settings:
+        raise table.table_error(
+            f"cannot tell whether {name!r} has outcomes or returned values, because * matches "
+            f"both. Use --columns type={name} or output={name}"
+        )
     return all(is_null(cell) or table.translate_type(cell) for _, cell in results)
 
 
 def _holds_phases(table: MappedTable, name: str) -> bool:
     has_completions = False
     for word in set(map(str, table.data.columns[name])):
-        type_ = table.translate_type(word)
-        if type_ is None and word.lower() in _COMPLETION_WORDS:
-            has_completions = True
-        elif type_ != INVOKE and not is_null(word):
+        if table.is_invocation(word) or is_null(word):
+            continue
+        is_outcome = table.translate_type(word) != table.mapping.fallback_type
+        if is_outcome or word.lower() not in _COMPLETION_WORDS:
             return False
+        has_completions = True
     return has_completions
 
 
-def _reject_unused_flags(table: MappedTable) -> None:
-    """Raise HistoryError if there is no outcome, but an unused field such as `"ok": false`."""
-    if "type" in table.field_columns or "type" in table.mapping.settings:
+def reject_possible_outcomes(table: MappedTable) -> None:
+    """Raise HistoryError if an unused column may hold outcomes, unless the user has set `type`.
+
+    Without a column of outcomes, any column may be that one. If one was recognized by its name,
+    only a column with a similar name competes with it.
+    """
+    if "type" in table.mapping.settings:
         return
-    for name in list_unused_columns(table):
-        if bool in map(type, table.data.columns[name]):
-            raise table.table_error(
-                f"cannot tell whether {name!r} is the outcome of an operation. If it is, use "
-                f"--columns type={name}, and map its values as in type.ok=true,type.info=false. "
-                "Otherwise, use --columns type="
-            )
+    names = [
+        name
+        for name in list_unused_columns(table)
+        if not all(map(is_null, table.data.columns[name]))
+    ]
+    recognized = table.field_columns.get("type", "")
+    if recognized:
+        names = [name for name in names if _OUTCOME_NAME.search(normalize_column_name(name))]
+    if names:
+        candidates = " or ".join(map(repr, names))
+        name = names[0] if len(names) == 1 else "NAME"
+        raise table.table_error(
+            f"cannot tell whether {candidates} is the outcome of an operation. If it is, use "
+            f"--columns type={name}, or error={name} if it is empty after a success. Otherwise, "
+            f"use --columns type={recognized}"
+        )
 
 
 def _note_columns(table: MappedTable) -> None:

@@ -20,6 +20,7 @@ from weaklink.harness.history.formats.table_cells import (
 from weaklink.harness.history.formats.tabular.column_detection import (
     list_unused_columns,
     map_columns,
+    reject_possible_outcomes,
 )
 from weaklink.harness.history.formats.tabular.mapped_table import EXTRA_OP_FIELDS, NON_CLIENTS
 from weaklink.harness.history.formats.tabular.op_kinds import (
@@ -75,6 +76,7 @@ class TableEvents:
         self.value_format = values if values in ("text", "json") else "cells"
 
         self._require_value_columns()
+        reject_possible_outcomes(table)
         if indeterminate := self._count_indeterminate():
             table.notes.append(
                 f"operations that may or may not have taken effect: {indeterminate:,}"

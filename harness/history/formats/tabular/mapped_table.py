@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -39,6 +40,7 @@ _TYPE_SYNONYMS = {
     }.items()
     for word in words.split()
 }
+_INDETERMINATE_ERRORS = ("timeout", "connection-lost", "unknown")
 
 
 class MappedTable:
@@ -141,7 +143,10 @@ class MappedTable:
         return str(self.get_cell(row, "node")) if self.has_cell(row, "node") else UNSET
 
     def read_error(self, row: int) -> Any:
-        return self.get_cell(row, "error") if self._has_error(row) else UNSET
+        error = self.get_cell(row, "error")
+        if not self._has_error(row) or self.mapping.translate("type", error) == OK:
+            return UNSET
+        return error
 
     def _has_error(self, row: int) -> bool:
         """Return whether a row's error cell holds anything other than null, false or 0."""
@@ -155,29 +160,59 @@ class MappedTable:
         """
         if "phase" not in self.field_columns:
             return self._read_status(row)
-        if self.translate_type(self.get_cell(row, "phase")) == INVOKE:
+        if self.is_invocation(self.get_cell(row, "phase")):
             return INVOKE
         outcome = self._read_status(row)
         return INFO if outcome == INVOKE else outcome
 
     def _read_status(self, row: int) -> str:
+        if "type" not in self.field_columns:
+            return self._interpret_error(row)
         status = self.get_cell(row, "type")
-        if is_empty(status) or (is_null(status) and not self.translate_type(status)):
-            status = "" if "type" in self.field_columns else "ok"
-            if self._has_error(row) and self.translate_type(status) == OK:
-                status = "error"
-        type_ = self.translate_type(status) if status != "" else INFO
+        type_ = self.translate_type(status)
+        if is_empty(status) or (is_null(status) and not type_):
+            return INFO
         if not type_:
-            hint = ""
-            if self.field_columns.keys().isdisjoint(("start", "phase")):
-                hint = f". If this is an invocation, use type.invoke={status}"
-            raise self.row_error(
-                row,
-                f"unknown {self.field_columns.get('type', 'status')} {status!r}. Use --columns "
-                f"type.ok={status} if the operation took effect, type.fail={status} if it "
-                f"certainly did not, or type.info={status} if the outcome is unknown{hint}",
-            )
+            raise self._unknown_outcome_error(row, "type")
+        is_jepsen_ok = self.field_columns["type"] == "type" and status == OK
+        if type_ == OK and not is_jepsen_ok:  # A response with status 200 may carry an error.
+            return self._interpret_error(row)
         return type_
+
+    def _interpret_error(self, row: int) -> str:
+        """Return the outcome that a row's error cell shows. Raises HistoryError if it is unclear.
+
+        Reading every error as indeterminate would hide violations, since "OK" and "not found" are
+        answers.
+        """
+        if not self._has_error(row):
+            return OK
+        error = self.get_cell(row, "error")
+        if type_ := self.mapping.translate("type", error):
+            return type_
+        if "type" not in self.field_columns and str(error).lower() in _INDETERMINATE_ERRORS:
+            return INFO
+        raise self._unknown_outcome_error(row, "error")
+
+    def _unknown_outcome_error(self, row: int, field: str) -> HistoryError:
+        cell = self.get_cell(row, field)
+        pattern = str(cell).replace(",", "?")  # A comma would end the pair.
+        ok, fail, info = (shlex.quote(f"type.{type_}={pattern}") for type_ in (OK, FAIL, INFO))
+        hint = ""
+        if field == "type" and self.field_columns.keys().isdisjoint(("start", "phase")):
+            hint = f". If this is an invocation, use type.invoke={cell}"
+        elif field == "error":
+            hint = ". A read that found nothing is ok. A * matches any text"
+        return self.row_error(
+            row,
+            f"unknown {self.field_columns[field]} {cell!r}. Use --columns {ok} if the operation "
+            f"took effect, {fail} if it certainly did not, or {info} if the outcome is "
+            f"unknown{hint}",
+        )
+
+    def is_invocation(self, phase: Any) -> bool:
+        """Return whether a phase means `invoke`. A pattern for outcomes does not change that."""
+        return INVOKE in (self.translate_type(phase), _TYPE_SYNONYMS.get(str(phase).lower()))
 
     def translate_type(self, cell: Any) -> str | None:
         return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())

@@ -110,7 +110,7 @@ def test_timestamps_keep_full_precision(
 
 
 def test_unused_column_is_noted() -> None:
-    first, second, *_ = load_text("op,value,start,end,http\nwrite,1,1,2,504\n").assumptions
+    first, second, *_ = load_text("op,value,start,end,http\nwrite,1,1,2,504\n", "type=").assumptions
     assert first.endswith("unused columns: http") and second.endswith("with an end time as ok")
 
 
@@ -134,8 +134,8 @@ def test_column_mapping_is_the_same_inline_and_from_a_file() -> None:
     assert "ignored: PING (1)" in history.assumptions
 
 
-def test_row_with_an_error_is_indeterminate() -> None:
-    history = load_text("op,value,start,end,error\nwrite,1,1,2,reset\nread,1,3,4,\n")
+def test_row_with_an_error_can_be_mapped_to_indeterminate() -> None:
+    history = load_text("op,value,start,end,error\nwrite,1,1,2,reset\nread,1,3,4,\n", "type.info=*")
     assert summarize_calls(history) == [("write", 1, "info", 1), ("read", None, "ok", 1)]
 
 
@@ -382,7 +382,7 @@ def test_ambiguous_null_is_reported_with_its_line_and_the_option() -> None:
 def test_unused_column_does_not_hide_a_lost_write() -> None:
     events = "id,process,type,f,value\n0,0,call,write,1\n1,0,ok,,\n2,0,call,read,\n3,0,ok,read,"
     operations = "id,op,value,start,end\n0,write,1,1,2\n1,read,,3,4"
-    for history in (load_text(events), load_text(operations, "output=")):
+    for history in (load_text(events), load_text(operations, "output=,type=")):
         assert check(history, "register").verdict == "invalid"
 
 
