@@ -30,6 +30,11 @@ from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES, f
 
 # The options without which a fault is invalid for any system.
 _REQUIRED_OPTIONS = {"packet": {"loss": 0.1}}
+_NOT_DECLARED = "If the system should tolerate them, add them to `fuzz.tolerated_faults`."
+_NO_POWER_FAILURES = (
+    "Without this power failure, a server that never syncs can pass. To test durability, add it to "
+    "`fuzz.tolerated_faults`."
+)
 
 
 def describe_search_space(plans: Sequence[Plan]) -> Iterator[str]:
@@ -69,6 +74,11 @@ def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
         for name, reason in base.system.capabilities.excluded_faults.items():
             if name not in planned and (base.plan.path, name) not in searched:
                 names_by_reason.setdefault(reason, {})[name] = None
+        if is_paced_by_measurement(base.plan):
+            for name in _list_other_faults([base], planned):
+                if (base.plan.path, name) not in searched and _is_supported(base, name):
+                    reason = _NO_POWER_FAILURES if name == "lose-unsynced" else _NOT_DECLARED
+                    names_by_reason.setdefault(reason, {})[name] = None
     return [
         f"not tested: {', '.join(names)}. {reason}" for reason, names in names_by_reason.items()
     ]
@@ -160,12 +170,17 @@ def _describe_sizes(bases: Sequence[ResolvedPlan]) -> str:
 def _describe_faults(bases: Sequence[ResolvedPlan], searched: Sequence[str]) -> Iterator[str]:
     yield from _format_list("faults", searched)
 
-    excluded = {name for base in bases for name in base.system.capabilities.excluded_faults}
-    others = [name for name in PROGRAM_FAULTS if name not in searched and name not in excluded]
+    others = _list_other_faults(bases, searched)
     undeclared = [name for name in others if any(_is_supported(base, name) for base in bases)]
     yield from _format_list("  other faults, not declared as tolerated", undeclared)
     unsupported = [name for name in others if name not in undeclared]
     yield from _format_list("  other faults, not supported by the adapter or plan", unsupported)
+
+
+def _list_other_faults(bases: Sequence[ResolvedPlan], used: Collection[str]) -> list[str]:
+    """Return the faults of programs that are neither `used`, nor excluded with a reason."""
+    excluded = {name for base in bases for name in base.system.capabilities.excluded_faults}
+    return [name for name in PROGRAM_FAULTS if name not in used and name not in excluded]
 
 
 def _is_supported(base: ResolvedPlan, name: str) -> bool:

@@ -265,3 +265,12 @@ def test_failure_is_not_retried_once_its_fault_is_no_longer_declared() -> None:
     assert is_covered_by(failed, [make_plan(fuzz=declaration)])
     assert not is_covered_by(failed, [make_plan()])
     assert is_covered_by(make_plan(fuzz=declaration, nemesis=["kill"]), [make_plan()])
+
+
+def test_summary_names_the_faults_that_are_not_declared_as_tolerated() -> None:
+    assert "lose-unsynced" in " ".join(describe_untested_faults([make_plan()]))
+    declared = make_plan(fuzz={"tolerated_faults": ["kill", "lose-unsynced"]})
+    text = " ".join(describe_untested_faults([declared]))
+    assert "lose-unsynced" not in text
+    assert "never syncs" not in text
+    assert "torn-write" in text
