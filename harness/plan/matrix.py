@@ -54,10 +54,12 @@ class MatrixCell(NamedTuple):
     Attributes:
         selectors: An override for each dimension that the user's own overrides leave open.
         settings: The keys that the cell sets, by their dotted paths.
+        labels: The label of its value in every dimension, including those that the user selected.
     """
 
     selectors: tuple[FieldOverride, ...]
     settings: Mapping[str, PlanNode]
+    labels: Mapping[str, str]
 
 
 class _Dimension(Struct):
@@ -149,7 +151,10 @@ class PlanMatrix:
                 if rule.matches(values):
                     settings |= rule.settings
             selectors = [value.selector for name, value in values.items() if name not in selected]
-            cells.append(MatrixCell(tuple(selectors), _drop_keys_of_removed_faults(settings)))
+            labels = {name: value.label for name, value in values.items()}
+            cells.append(
+                MatrixCell(tuple(selectors), _drop_keys_of_removed_faults(settings), labels)
+            )
         if not cells:
             message = "`matrix.exclude` leaves no cell to run"
             raise PlanError.from_location(self.location, message, OptionCode.CONFLICT)

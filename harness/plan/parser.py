@@ -189,6 +189,7 @@ class PlanDraft:
         if has_matrix and first_cell and (cells := expand_matrix(source, changes, environ=environ)):
             changes += cells[0].selectors
         self._cell = tuple(change for change in changes if change.label)
+        self._source_cell = {change.field: change.label for change in self._cell}
         self._matrix_display = MatrixDisplay()
         if self._cell or has_matrix:
             self._apply_cell(changes)
@@ -217,6 +218,7 @@ class PlanDraft:
             )
             raise PlanError.from_location(matrix.location, message, OptionCode.CONFLICT)
 
+        self._source_cell = {**cell.labels, **self._source_cell}
         edits: list[tuple[str, PlanNode | FieldOverride]] = list(cell.settings.items())
         edits += [
             (change.field, change)
@@ -262,6 +264,8 @@ class PlanDraft:
                 plan = section.complete(plan, tree)
                 errors += section.check(plan, tree)
 
+        if plan and self._source_cell:
+            plan = replace(plan, source_cell=self._source_cell)
         if plan and self._cell:
             plan = replace(plan, cell=self._cell, matrix_display=self._matrix_display)
         return ParsedPlan(plan, tree, self._issues + _locate_errors(tree, errors, self._issues))

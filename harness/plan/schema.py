@@ -572,6 +572,8 @@ class Plan(PlanDocument):
             of a secret is None.
         sections: The keys that optional packages define.
         cell: The overrides that select this plan from a matrix, if it runs as part of one.
+        source_cell: The labels of the cell that the plan comes from, in every dimension. Unlike
+            `cell`, it is the same whether the cell runs alone or as part of its matrix.
         matrix_display: What the table of that matrix shows.
         pinned_fields: The fields that `fuzz` must not vary, such as "workload.keys".
     """
@@ -581,6 +583,7 @@ class Plan(PlanDocument):
     shell_variables: Mapping[str, str | None] = {}
     sections: tuple[PlanSection, ...] = msgspec.field(default_factory=list_default_sections)
     cell: tuple[FieldOverride, ...] = ()
+    source_cell: Mapping[str, str] = {}
     matrix_display: MatrixDisplay = MatrixDisplay()
     pinned_fields: frozenset[str] = frozenset()
 

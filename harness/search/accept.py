@@ -13,10 +13,11 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
 from weaklink.harness.search.accepted_file import (
     CampaignFailure,
-    get_accepted_key,
+    CellFailure,
     get_accepted_path,
     load_accepted,
     save_accepted,
+    select_scopes,
 )
 from weaklink.harness.store.acceptance_history import find_obsolete_reasons
 from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
@@ -35,25 +36,30 @@ class LastCampaign(Struct, frozen=True):
     """What the last campaign of a plan has found.
 
     Attributes:
-        found: The signatures of the failures that were not accepted.
-        obsolete: The reason of each accepted signature that no longer occurs.
+        found: The failures that were not accepted.
+        obsolete: The reason of each accepted failure that no longer occurs.
     """
 
     ended: datetime
-    found: Collection[str]
-    obsolete: Mapping[str, str]
+    found: Collection[CellFailure]
+    obsolete: Mapping[CellFailure, str]
 
 
 def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | None:
     """Return the findings of a plan's last campaign, or None if it has had none."""
-    key = get_accepted_key(plan_file)
     all_tallies = load_tallies(results_dir).values()
-    tallies = [tally for tally in all_tallies if key in tally.unaccepted]
+    tallies = [tally for tally in all_tallies if select_scopes(plan_file, tally.unaccepted)]
     if not tallies:
         return None
     session = group_into_sessions(tallies, [])[-1]
-    obsolete = find_obsolete_reasons(group_into_sessions(all_tallies, []), key)
-    return LastCampaign(session.ended, session.unaccepted[key], obsolete)
+    all_sessions = group_into_sessions(all_tallies, [])
+    found = []
+    obsolete = {}
+    for scope in select_scopes(plan_file, session.unaccepted):
+        found += [CellFailure(signature, scope.cell) for signature in session.unaccepted[scope.key]]
+        for signature, reason in find_obsolete_reasons(all_sessions, scope.key).items():
+            obsolete[CellFailure(signature, scope.cell)] = reason
+    return LastCampaign(session.ended, found, obsolete)
 
 
 def accept_campaign_failures(
@@ -61,7 +67,7 @@ def accept_campaign_failures(
 ) -> AcceptanceUpdate:
     """Remove the obsolete entries and, given a `reason`, accept the last campaign's failures.
 
-    If there are `texts`, only the signatures that contain one of them are accepted.
+    If there are `texts`, a failure is accepted only if its signature or cell contains one.
 
     Raises:
         UserError: If the plan has not been searched, or the file or an argument is invalid.
@@ -78,45 +84,48 @@ def accept_campaign_failures(
 
 def _update_file(
     path: Path,
-    found: Collection[str],
-    obsolete: Mapping[str, str],
+    found: Collection[CellFailure],
+    obsolete: Mapping[CellFailure, str],
     reason: str,
     texts: Sequence[str],
 ) -> AcceptanceUpdate:
-    """Add the signatures in `found` that contain one of the `texts`, or all if there are none.
+    """Add the failures in `found` that contain one of the `texts`, or all if there are none.
 
-    The entries whose signature and reason are in `obsolete` are removed.
+    The entries whose failure and reason are in `obsolete` are removed.
     """
     accepted = load_accepted(path)
     entries = accepted.campaign_failures
-    removed = [entry for entry in entries if obsolete.get(entry.signature) == entry.reason]
+    removed = [entry for entry in entries if obsolete.get(entry.failure) == entry.reason]
     kept = [entry for entry in entries if entry not in removed]
-    new = sorted(set(found) - {entry.signature for entry in kept})
+    new = sorted(set(found) - {entry.failure for entry in kept})
     for text in texts:
-        if not any(text in signature for signature in found):
+        if not any(text in str(failure) for failure in found):
             raise UserError(
                 f"--signature {text}: no match among the new failures:{_format_list(new)}"
             )
 
     selected = new
     if texts:
-        selected = [signature for signature in new if any(text in signature for text in texts)]
+        selected = [failure for failure in new if any(text in str(failure) for text in texts)]
     if removed and not reason:
         selected = []
     if selected and not reason:
         raise UserError(f"--reason: say why these failures are acceptable:{_format_list(selected)}")
-    if returned := [signature for signature in selected if obsolete.get(signature) == reason]:
+    if returned := [failure for failure in selected if obsolete.get(failure) == reason]:
         raise UserError(
             "--reason: these failures are back after they were resolved, so they need a new "
             f"reason:{_format_list(returned)}"
         )
 
-    added = [CampaignFailure(signature=signature, reason=reason) for signature in selected]
+    added = [
+        CampaignFailure(signature=failure.signature, cell=failure.cell, reason=reason)
+        for failure in selected
+    ]
     if added or removed:
         save_accepted(path, replace(accepted, campaign_failures=(*kept, *added)))
-    remaining = [signature for signature in new if signature not in selected]
+    remaining = [str(failure) for failure in new if failure not in selected]
     return AcceptanceUpdate(path, added, removed, remaining)
 
 
-def _format_list(signatures: Sequence[str]) -> str:
-    return "".join(f"\n  {signature}" for signature in signatures) or " there are none"
+def _format_list(failures: Sequence[CellFailure]) -> str:
+    return "".join(f"\n  {failure}" for failure in failures) or " there are none"

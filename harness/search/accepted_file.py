@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 from pathlib import Path
 from typing import Annotated
 
 import yaml
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.base.extensions import ExtensionPoint
@@ -21,6 +21,8 @@ from weaklink.harness.base.options import (
     convert_options,
     dump_options,
 )
+from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.runner.plans.plan_loader import (
     USER_PLANS_DIR,
@@ -30,9 +32,53 @@ from weaklink.harness.runner.plans.plan_loader import (
 )
 from weaklink.harness.store.run_directory import write_atomic
 
+_CELL_SEPARATOR = " for the cell "
 _HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
 
 Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
+
+
+class AcceptanceScope(Struct, frozen=True):
+    """The runs that an entry applies to: those from one plan file, and one cell of its matrix."""
+
+    plan_file: Path
+    cell: str = ""
+
+    @property
+    def key(self) -> str:
+        """The name of the scope in saved statistics and in messages."""
+        file = str(relative_to_cwd(get_accepted_path(self.plan_file)))
+        return f"{file}{_CELL_SEPARATOR}{self.cell}" if self.cell else file
+
+
+def get_acceptance_scope(plan: Plan) -> AcceptanceScope | None:
+    """Return the scope of a plan's runs, or None if the plan has no file."""
+    if plan.path is None:
+        return None
+    return AcceptanceScope(plan.path, format_cell(dict(sorted(plan.source_cell.items()))))
+
+
+def select_scopes(plan_file: Path, keys: Iterable[str]) -> list[AcceptanceScope]:
+    """Return the scopes of one plan file, given the keys of any scopes."""
+    file_key = AcceptanceScope(plan_file).key
+    prefix = file_key + _CELL_SEPARATOR
+    scopes = []
+    for key in keys:
+        if key == file_key:
+            scopes.append(AcceptanceScope(plan_file))
+        elif key.startswith(prefix):
+            scopes.append(AcceptanceScope(plan_file, key.removeprefix(prefix)))
+    return scopes
+
+
+class CellFailure(Struct, frozen=True, order=True):
+    """A failure in one cell of a matrix. `cell` is "" for a plan without a matrix."""
+
+    signature: str
+    cell: str
+
+    def __str__(self) -> str:
+        return f"{self.signature}{_CELL_SEPARATOR}{self.cell}" if self.cell else self.signature
 
 
 class CampaignFailure(Options):
@@ -40,9 +86,15 @@ class CampaignFailure(Options):
 
     signature: Annotated[str, Meta(min_length=1)]
     reason: Reason
+    cell: str = ""
+
+    @property
+    def failure(self) -> CellFailure:
+        """What this entry accepts."""
+        return CellFailure(self.signature, self.cell)
 
     def __str__(self) -> str:
-        return self.signature
+        return str(self.failure)
 
 
 class AcceptedFile(Options):
@@ -50,10 +102,11 @@ class AcceptedFile(Options):
 
     campaign_failures: tuple[CampaignFailure, ...] = ()
 
-    @property
-    def campaign_reasons(self) -> dict[str, str]:
-        """The reason for each signature that `chaos` and `fuzz` accept."""
-        return {entry.signature: entry.reason for entry in self.campaign_failures}
+    def select_reasons(self, cell: str = "") -> dict[str, str]:
+        """Return the reason for each signature that `chaos` and `fuzz` accept in a cell."""
+        return {
+            entry.signature: entry.reason for entry in self.campaign_failures if entry.cell == cell
+        }
 
 
 # The subclasses with which other searches keep their own keys in the same file.
@@ -72,11 +125,6 @@ def get_accepted_path(plan_file: Path) -> Path:
         if plan_file.resolve().is_relative_to(root):
             plan_file = USER_PLANS_DIR / plan_file.resolve().relative_to(root)
     return plan_file.with_name(plan_file.stem + ACCEPTED_SUFFIX)
-
-
-def get_accepted_key(plan_file: Path) -> str:
-    """Return the name under which saved statistics refer to a plan's file of accepted failures."""
-    return str(relative_to_cwd(get_accepted_path(plan_file)))
 
 
 def load_accepted(path: Path) -> AcceptedFile:

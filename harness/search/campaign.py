@@ -41,7 +41,12 @@ from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.publishing.reports import write_reports
 from weaklink.harness.runner.reproduction.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.search.accepted_file import get_accepted_key, get_accepted_path, load_accepted
+from weaklink.harness.search.accepted_file import (
+    AcceptanceScope,
+    get_acceptance_scope,
+    get_accepted_path,
+    load_accepted,
+)
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
     RandomizedSettings,
@@ -130,8 +135,8 @@ class RunTask(Struct, frozen=True):
         known_signatures: Failures that were already seen. A recurrence is only counted.
         retried_signature: The failure of which the plan is a saved example, or "".
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        is_screening: As in `PlannedRun`, like `is_cancelable`, `base_file` and `replays_failure`.
-        accepted_failures: The reason for each signature that is accepted for `base_file`.
+        is_screening: As in `PlannedRun`, like `is_cancelable`, `scope` and `replays_failure`.
+        accepted_failures: The reason for each signature that is accepted for `scope`.
         started: The time after which the run's directory is named, if `command` refers to it.
     """
 
@@ -142,7 +147,7 @@ class RunTask(Struct, frozen=True):
     is_minimal: bool = False
     is_screening: bool = False
     is_cancelable: bool = False
-    base_file: Path | None = None
+    scope: AcceptanceScope | None = None
     accepted_failures: Mapping[str, str] = {}
     replays_failure: bool = True
     started: datetime | None = None
@@ -190,10 +195,10 @@ class Campaign(Generic[R]):
         self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
         self._accepted_runs: dict[str, list[RunResult]] = {}  # Keyed by signature.
-        self._entries_by_file: dict[Path, PlanFileTally] = {}  # These tallies count no runs.
+        self._entries_by_scope: dict[AcceptanceScope, PlanFileTally] = {}  # They count no runs.
         self._failed_plan_files: set[Path] = set()
         for plan in source.plans:  # Report an invalid file before the first run.
-            self._load_accepted_failures(plan.path)
+            self._load_accepted_failures(get_acceptance_scope(plan))
 
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
         self._stats.session_id = campaign_stats.get_session_id()
@@ -328,7 +333,7 @@ class Campaign(Generic[R]):
         accepted_examples = []
         if source.overrides.seed is None and self._options.max_time:
             for example in load_examples(self._results_dir, source.plans):
-                if example.signature in self._load_accepted_failures(example.base_file):
+                if example.signature in self._load_accepted_failures(example.scope):
                     accepted_examples.append(example)
                 else:
                     unaccepted_examples.append(example)
@@ -356,11 +361,9 @@ class Campaign(Generic[R]):
                 if count < len(examples):
                     log_warning(f"only {count} of {len(examples)} saved plans were retried in time")
                 return
-            if example.signature not in self._list_known_signatures(
-                example.plan, example.base_file
-            ):
+            if example.signature not in self._list_known_signatures(example.plan, example.scope):
                 plan = replace(example.plan, seed=example.plan.seed + seed_offset)
-                run = PlannedRun(plan, example.is_minimal, base_file=example.base_file)
+                run = PlannedRun(plan, example.is_minimal, scope=example.scope)
                 task = self._make_run_task(run, overrides)
                 yield replace(task, retried_signature=example.signature)
 
@@ -389,30 +392,30 @@ class Campaign(Generic[R]):
         failure.needs_shrinking = False
         failure.was_shrinking_tried = True
         self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
-        accepted = self._load_accepted_failures(failure.base_file)
+        accepted = self._load_accepted_failures(failure.scope)
         return ShrinkTask(failed.signature, failed.directory, time_limit, accepted)
 
-    def _load_accepted_failures(self, base_file: Path | None) -> Mapping[str, str]:
-        """Return the reason for each signature that is accepted for a plan file."""
-        if base_file is None:
+    def _load_accepted_failures(self, scope: AcceptanceScope | None) -> Mapping[str, str]:
+        """Return the reason for each signature that is accepted in a scope."""
+        if scope is None:
             return {}
-        entries = self._load_entries(base_file)
+        entries = self._load_entries(scope)
         return dict(entries.reasons.items() - entries.obsolete.items())
 
-    def _load_entries(self, base_file: Path) -> PlanFileTally:
-        """Return the entries of a plan's file of accepted failures, and which are obsolete."""
-        if base_file not in self._entries_by_file:
-            reasons = load_accepted(get_accepted_path(base_file)).campaign_reasons
+    def _load_entries(self, scope: AcceptanceScope) -> PlanFileTally:
+        """Return the accepted failures of a scope, and which are obsolete."""
+        if scope not in self._entries_by_scope:
+            reasons = load_accepted(get_accepted_path(scope.plan_file)).select_reasons(scope.cell)
             entries = PlanFileTally(reasons)
             if reasons:
-                earlier = find_obsolete_reasons(self._earlier_sessions, get_accepted_key(base_file))
+                earlier = find_obsolete_reasons(self._earlier_sessions, scope.key)
                 entries.obsolete = dict(reasons.items() & earlier.items())
-            self._entries_by_file[base_file] = entries
-        return self._entries_by_file[base_file]
+            self._entries_by_scope[scope] = entries
+        return self._entries_by_scope[scope]
 
-    def _list_known_signatures(self, plan: Plan, base_file: Path | None) -> set[str]:
+    def _list_known_signatures(self, plan: Plan, scope: AcceptanceScope | None) -> set[str]:
         """Return the failures that need no further example from a plan."""
-        accepted = self._load_accepted_failures(base_file)
+        accepted = self._load_accepted_failures(scope)
         known = self._failures.keys() | (self._accepted_runs.keys() & accepted.keys())
         if plan.driver == DriverMode.SIM:  # A deterministic example replaces a live one.
             known -= {
@@ -430,7 +433,7 @@ class Campaign(Generic[R]):
             plan = replace(plan, path=self._locate_saved_plan(plan, started))
             overrides = PlanOverrides(results_dir=self._results_dir)
         command = run.command or format_repro_command(plan, overrides)
-        known = frozenset(self._list_known_signatures(run.plan, run.base_file))
+        known = frozenset(self._list_known_signatures(run.plan, run.scope))
         task = RunTask(
             run.plan,
             command,
@@ -439,8 +442,8 @@ class Campaign(Generic[R]):
             is_screening=run.is_screening,
             is_cancelable=run.is_cancelable,
             replays_failure=run.replays_failure,
-            base_file=run.base_file,
-            accepted_failures=self._load_accepted_failures(run.base_file),
+            scope=run.scope,
+            accepted_failures=self._load_accepted_failures(run.scope),
             started=started,
         )
         self._in_flight[command] = task
@@ -500,9 +503,7 @@ class Campaign(Generic[R]):
         elif outcome.signature in self._failures:
             self._failures[outcome.signature].runs.append(outcome)
         elif is_failure:
-            self._failures[outcome.signature] = FailedRuns(
-                task.plan, [outcome], base_file=task.base_file
-            )
+            self._failures[outcome.signature] = FailedRuns(task.plan, [outcome], scope=task.scope)
             self._save_failures()
             if outcome.exit_code == EXIT_FAILED and outcome.directory and not task.is_minimal:
                 self._budget.request_shrink(outcome)
@@ -514,28 +515,26 @@ class Campaign(Generic[R]):
 
     def _record_unaccepted(self, task: RunTask, outcome: RunResult) -> None:
         """Save what `weaklink accept` must add so that this run would be accepted."""
-        if task.base_file is None:
+        if task.scope is None:
             return
         signatures = list_new_signatures(task.plan, outcome.results)
-        accepted_file = get_accepted_key(task.base_file)
-        self._stats.unaccepted.setdefault(accepted_file, set()).update(signatures)
+        self._stats.unaccepted.setdefault(task.scope.key, set()).update(signatures)
         if signatures:
-            self._failed_plan_files.add(task.base_file)
+            self._failed_plan_files.add(task.scope.plan_file)
 
     def _record_for_plan_file(self, task: RunTask, outcome: RunResult) -> None:
         """Save the evidence on whether the accepted failures of a run's plan still occur."""
-        if task.base_file is None:
+        if task.scope is None:
             return
         counts = {}
         if not task.retried_signature and self._options.max_time:  # A repetition is no new sample.
             counts[campaign_stats.describe_configuration(outcome)] = 1
         run = replace(
-            self._load_entries(task.base_file),
+            self._load_entries(task.scope),
             passed=counts if outcome.exit_code == EXIT_OK else {},
             failed=dict.fromkeys(list_all_signatures(task.plan, outcome.results), counts),
         )
-        accepted_file = get_accepted_key(task.base_file)
-        self._stats.plan_files.setdefault(accepted_file, PlanFileTally()).add(run)
+        self._stats.plan_files.setdefault(task.scope.key, PlanFileTally()).add(run)
 
     def _report_progress(self) -> Iterator[CampaignProgress]:
         if time.monotonic() - self._last_progress > PROGRESS_INTERVAL_S:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -12,6 +11,7 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.search.accepted_file import AcceptanceScope
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.events import SearchEvent
 from weaklink.harness.store.run_result import RunResult
@@ -27,7 +27,7 @@ class PlannedRun(Struct, frozen=True):
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
         is_screening: Whether the run only informs the source, so that only an error is saved.
         is_cancelable: Whether the source may stop during the run, which then leaves no files.
-        base_file: The plan file whose accepted failures apply to the run, if any.
+        scope: The plan file and cell whose accepted failures apply to the run, if any.
         command: The command that reproduces the run, if that is not a run of its plan file.
         replays_failure: Whether a simulated failure is repeated, to see if it reproduces.
     """
@@ -36,7 +36,7 @@ class PlannedRun(Struct, frozen=True):
     is_minimal: bool = False
     is_screening: bool = False
     is_cancelable: bool = False
-    base_file: Path | None = None
+    scope: AcceptanceScope | None = None
     command: str = ""
     replays_failure: bool = True
 

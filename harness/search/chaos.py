@@ -14,6 +14,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.publishing.matrices import MatrixCollector
 from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.search.accepted_file import get_acceptance_scope
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import find_plans_not_run
 from weaklink.harness.search.campaign_result import CampaignResult
@@ -53,7 +54,9 @@ class _ChaosSource(CaseSource[CampaignResult]):
 
     def _plan_run(self, index: int) -> PlannedRun:
         plan = self.plans[index % len(self.plans)]
-        return PlannedRun(replace(plan, seed=self._first_seed + index), base_file=plan.path)
+        return PlannedRun(
+            replace(plan, seed=self._first_seed + index), scope=get_acceptance_scope(plan)
+        )
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         self._not_run = {

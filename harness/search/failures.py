@@ -19,6 +19,7 @@ from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import find_safe_settings, flatten_options
 from weaklink.harness.runner.building.system_config import effective_system
+from weaklink.harness.search.accepted_file import AcceptanceScope, get_acceptance_scope
 from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,
@@ -42,7 +43,7 @@ class FailedRuns(Struct):
         needs_shrinking: Whether that plan could be shrunk, but shrinking has not started.
         was_shrinking_tried: Whether shrinking has started, with or without a result.
         saved_count: How many of the runs the database has already counted.
-        base_file: The plan file from which `plan` was derived, if any.
+        scope: The plan file and cell from which `plan` was derived, if any.
     """
 
     plan: Plan
@@ -51,7 +52,7 @@ class FailedRuns(Struct):
     needs_shrinking: bool = False
     was_shrinking_tried: bool = False
     saved_count: int = 0
-    base_file: Path | None = None
+    scope: AcceptanceScope | None = None
 
 
 class SavedExample(NamedTuple):
@@ -60,7 +61,7 @@ class SavedExample(NamedTuple):
     signature: str
     plan: Plan
     is_minimal: bool
-    base_file: Path | None
+    scope: AcceptanceScope | None
 
 
 def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExample]:
@@ -74,15 +75,24 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
             for example in failure.examples:
                 plan = _load_example_plan(results_dir / example.plan)
                 if plan and is_covered_by(plan, plans):
-                    base_file = _find_base_file(example, plan, plans)
-                    yield SavedExample(signature, plan, example.is_smallest, base_file)
+                    scope = _find_scope(example, plan, plans)
+                    yield SavedExample(signature, plan, example.is_smallest, scope)
 
 
-def _find_base_file(example: FailureExample, saved: Plan, plans: Sequence[Plan]) -> Path | None:
-    """Return the file from which an example came. If it is gone, one of `plans` takes its place."""
+def _find_scope(
+    example: FailureExample, saved: Plan, plans: Sequence[Plan]
+) -> AcceptanceScope | None:
+    """Return where an example came from. If its file is gone, one of `plans` takes its place."""
     if os.path.isfile(example.base_file):
-        return Path(example.base_file)
-    return next((plan for plan in plans if is_covered_by(saved, [plan])), plans[0]).path
+        return _get_saved_scope(example)
+    base = next((plan for plan in plans if is_covered_by(saved, [plan])), plans[0])
+    return get_acceptance_scope(base)
+
+
+def _get_saved_scope(example: FailureExample) -> AcceptanceScope | None:
+    if not example.base_file:
+        return None
+    return AcceptanceScope(Path(example.base_file), example.base_cell)
 
 
 def _load_example_plan(path: Path) -> Plan | None:
@@ -214,7 +224,7 @@ def _updated_examples(
 
     - Shrinking produced the plan.
     - The existing examples no longer fail, which `is_resolved` indicates.
-    - No existing example has the same base file, system and guarantees as the new runs.
+    - No existing example has the same scope, system and guarantees as the new runs.
     """
     first = failed_runs.runs[0]
     # Use the shrunk plan only if it reproduced the failure in a new process.
@@ -238,11 +248,10 @@ def _updated_examples(
         return examples
 
     relative_path = os.path.relpath(path.resolve(), results_dir.resolve())
-    new_example = FailureExample(
-        relative_path,
-        bool(shrink_result and shrink_result.is_minimal),
-        str(failed_runs.base_file or ""),
-    )
+    new_example = FailureExample(relative_path, bool(shrink_result and shrink_result.is_minimal))
+    if failed_runs.scope:
+        new_example.base_file = str(failed_runs.scope.plan_file)
+        new_example.base_cell = failed_runs.scope.cell
     others = [
         other
         for other in examples
@@ -264,11 +273,10 @@ def _find_smallest_plan(run_dir: Path) -> Path | None:
 def _has_applicable_example(
     failed_runs: FailedRuns, examples: Sequence[FailureExample], results_dir: Path
 ) -> bool:
-    """Return whether an example has the base file, system and guarantees of `failed_runs`."""
-    base_file = str(failed_runs.base_file or "")
+    """Return whether an example has the scope, system and guarantees of `failed_runs`."""
     plans = (
         _load_example_plan(results_dir / example.plan)
         for example in examples
-        if example.base_file == base_file
+        if _get_saved_scope(example) == failed_runs.scope
     )
     return any(plan and is_covered_by(plan, [failed_runs.plan]) for plan in plans)

@@ -21,6 +21,7 @@ from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.search.accepted_file import get_acceptance_scope
 from weaklink.harness.search.base_plans import exclude_unavailable_faults, load_base_plans
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import (
@@ -158,7 +159,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         )
         # Of the declaration, only the tolerated faults matter to a run and to its saved plan.
         plan = replace(plan, fuzz=FuzzOptions(tolerated_faults=plan.fuzz.tolerated_faults))
-        return PlannedRun(plan, base_file=base.path)
+        return PlannedRun(plan, scope=get_acceptance_scope(base))
 
     def _choose_run_length(self, experience: Experience) -> LiveRunLength:
         """Return bounds that leave time for the base plans that have not run yet."""

@@ -2,7 +2,8 @@
 
 An entry becomes obsolete in a session in which its failure did not occur, no retry of that failure
 was inconclusive, and chance no longer explains the passes since its last occurrence. It then stays
-obsolete until the user deletes it or changes its reason. Each plan file has its own history.
+obsolete until the user deletes it or changes its reason. Each plan file has its own history,
+and so has each cell of a matrix.
 """
 
 from __future__ import annotations

@@ -166,7 +166,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         search_gaps: The gaps of each search as a whole, by its name and shard.
         untested: The lines that say what each search left out, with the same keys.
         unaccepted: The signatures that `weaklink accept` can add to each file of accepted failures.
-            Every plan that ran has an entry.
+            Every plan that ran has an entry, or one for each cell of its matrix.
         plan_exit_codes: The number of runs with each exit code, by the name of the plan.
         plan_files: What decides whether an acceptance is obsolete, by the keys of `unaccepted`.
         session_id: What `get_session_id` returned during these runs.

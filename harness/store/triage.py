@@ -60,12 +60,13 @@ class FailureExample(Struct):
     """A plan that triggered a failure.
 
     `plan` is a path relative to the results directory. `base_file` is the plan file from which it
-    was derived, and whose accepted failures apply to it.
+    was derived, and whose accepted failures for `base_cell` apply to it.
     """
 
     plan: str
     is_smallest: bool = False
     base_file: str = ""
+    base_cell: str = ""
 
 
 class FailureRecord(Struct):

@@ -161,7 +161,7 @@ def test_signatures_are_selected_from_all_shards_of_the_last_campaign(
     assert main(["accept", "a.yaml", "--signature", "fixed", "--reason", "0"]) == 254
     assert main(["accept", "a.yaml", "--signature", "lost", "--reason", "1"]) == 0
     assert main(["accept", "a.yaml", "--reason", "2"]) == 0
-    reasons = load_accepted(ACCEPTED_FILE).campaign_reasons
+    reasons = load_accepted(ACCEPTED_FILE).select_reasons()
     assert reasons == {"toy: data: lost": "1", "toy: data: stale": "2"}
 
 
@@ -204,7 +204,7 @@ def test_accept_removes_only_the_obsolete_entry(checks: dict[str, CheckResult]) 
     del checks["data"]
     assert run_night().passed
     assert main(["accept", "a.yaml"]) == 0
-    assert list(load_accepted(ACCEPTED_FILE).campaign_reasons) == ["toy: data: rare"]
+    assert list(load_accepted(ACCEPTED_FILE).select_reasons()) == ["toy: data: rare"]
 
 
 def test_rare_failure_stays_accepted_after_a_quiet_night(checks: dict[str, CheckResult]) -> None:
@@ -236,3 +236,39 @@ def test_failure_of_a_bundled_plan_is_accepted_in_the_users_project() -> None:
     assert main(["accept", "toy-split-brain", "--reason", "Issue 7"]) == 0
     assert Path("plans/demo/toy-split-brain.accepted.yaml").is_file()
     assert main(command) == 0
+
+
+MATRIX = "matrix: {size: {small: {workload.keys: 1}, large: {workload.keys: 2}}}\n"
+
+
+@pytest.mark.parametrize("search", ["chaos", "fuzz"])
+def test_acceptance_covers_only_its_cell(search: str) -> None:
+    command = [search, "a.yaml", *ONE_RUN]
+    fail_and_accept()
+    Path("a.yaml").write_text(PLAN + MATRIX)
+    assert main([*command, "--set", "size=small"]) == 1
+    assert main(["accept", "a.yaml", "--reason", "Issue 8"]) == 0
+    assert main([*command, "--set", "size=small"]) == 0
+    assert main([*command, "--set", "size=large"]) == 1
+
+
+def test_cells_of_a_whole_matrix_are_accepted_and_resolved_separately(
+    checks: dict[str, CheckResult], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
+    monkeypatch.setattr("weaklink.harness.report.matrix_report.plot_matrix", lambda *_: None)
+    Path("a.yaml").write_text(PLAN + MATRIX)
+    assert not run_night().passed
+    assert main(["accept", "a.yaml", "--signature", "size=small", "--reason", "Issue 7"]) == 0
+    reasons = {(run.cell["size"], run.accepted_reason) for run in run_night().runs}
+    assert reasons == {("small", "Issue 7"), ("large", "")}
+
+    assert main(["accept", "a.yaml", "--reason", "Issue 8"]) == 0
+    assert run_night().passed
+
+    del checks["data"]
+    assert main(["chaos", "a.yaml", "--max-time", "5s", "--jobs", "1", "--set", "size=small"]) == 0
+    assert main(["accept", "a.yaml"]) == 0
+    assert [entry.cell for entry in load_accepted(ACCEPTED_FILE).campaign_failures] == [
+        "size=large"
+    ]
