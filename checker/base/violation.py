@@ -77,6 +77,7 @@ class Violation(Struct, frozen=True):
         fields: Additional fields for the finding.
         op_names: See `Anomaly.op_names`.
         proof: See `Anomaly.proof`.
+        remedy: See `Finding.remedy`.
     """
 
     rule: ConsistencyRule
@@ -94,12 +95,15 @@ class Violation(Struct, frozen=True):
     fields: Mapping[str, Any] = {}
     op_names: Sequence[tuple[int, str]] = ()
     proof: Sequence[ProofStatement] = ()
+    remedy: str = ""
 
     @property
     def finding(self) -> Finding:
         """The violation as a Finding, with the rule's code and the offending call's location."""
         location = location_fields(self.culprit) if self.culprit else {}
-        return self.rule.code.finding(self.message, **{**location, **self.fields})
+        return self.rule.code.finding(
+            self.message, remedy=self.remedy, **{**location, **self.fields}
+        )
 
     @property
     def with_rule_name(self) -> Violation:

@@ -22,6 +22,10 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.values import values_equal
 
 ABSENT = object()
+LAG_REMEDY = (
+    "If replicas may lag for this long by design, set the plan's `recovery_time` to the longest "
+    "lag, as in `recovery_time: 60s`."
+)
 
 
 class ConvergenceChecker:
@@ -61,7 +65,8 @@ class ConvergenceChecker:
 
         all_lagging: dict[NodeId, str] = {}
         for replicas in [*_split_by_group(states), *group_replicas(others)]:
-            if any(state.log for state in replicas.values()):
+            has_logs = any(state.log for state in replicas.values())
+            if has_logs:
                 lagging = _find_lagging_nodes(replicas)
             else:
                 lagging = _find_unsettled_nodes(replicas, history)
@@ -80,9 +85,9 @@ class ConvergenceChecker:
                     f"the replicas disagree: {second} and {largest} ended with different data"
                 )
                 rule = ConsistencyRule(FindingCode.REPLICAS_DIVERGED, "diverged", headline)
-                return result_from_violations(
-                    history, [Violation(rule, cause, fields={"groups": groups})], data
-                )
+                remedy = "" if has_logs else LAG_REMEDY  # Logs show that it is not a lag.
+                violation = Violation(rule, cause, fields={"groups": groups}, remedy=remedy)
+                return result_from_violations(history, [violation], data)
 
         all_lagging |= _find_missing_members(history)
         if all_lagging:

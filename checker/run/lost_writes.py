@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -16,9 +17,10 @@ from weaklink.checker.base.violation import (
     make_edge,
     result_from_violations,
 )
+from weaklink.checker.run.convergence import LAG_REMEDY
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
@@ -60,6 +62,8 @@ class LostWritesChecker:
     - `recovered`: present, although the add was indeterminate.
     - `unexpected`: present, although the add failed or was never invoked.
     - `duplicated`: returned more than once by one read.
+
+    If earlier reads lacked acknowledged elements, a valid result also has `stale_reads`.
     """
 
     name = "lost-writes"
@@ -85,6 +89,7 @@ class LostWritesChecker:
         duplicated = list[_AnomalousElement]()
         missing: dict[str, list[_AnomalousElement]] = {}
         acknowledged = recovered = 0
+        stale_reads = 0
         behind = set[str]()
 
         for key_adds in group_by_key(adds):
@@ -126,6 +131,7 @@ class LostWritesChecker:
                 _AnomalousElement(name, value, acked.get(value), [read])
                 for value, read in _find_duplicates(key_reads)
             ]
+            stale_reads += _count_stale_reads(key_reads, acked.values())
             acknowledged += len(acked)
             recovered += len((observed & possible) - acked.keys())
 
@@ -156,6 +162,7 @@ class LostWritesChecker:
             fields: dict[str, Any] = {"count": len(elements), "acknowledged": acknowledged}
             if elements is not lost:  # An empty replica and one with holes have different causes.
                 fields["extent"] = "all" if len(elements) == acknowledged else "some"
+                violation = replace(violation, remedy=LAG_REMEDY)
             violations.append(replace(violation, fields=fields))
         if unexpected:
             violations.append(_explain_unexpected(unexpected))
@@ -176,9 +183,33 @@ class LostWritesChecker:
             message = f"{', '.join(sorted(behind))} had not caught up at the end"
             unknown_reason = FindingCode.REPLICA_BEHIND.finding(message, nodes=sorted(behind))
         violations = violations[:1] if absent else violations
-        return result_from_violations(
+        result = result_from_violations(
             history, violations, data, unknown_reason, cause="; ".join(causes)
         )
+        return _mention_stale_reads(result, stale_reads)
+
+
+def _mention_stale_reads(result: CheckResult, count: int) -> CheckResult:
+    if not count or result.verdict != Verdict.VALID:
+        return result
+    statement = (
+        f"{formatting.pluralize(count, 'earlier read')} lacked acknowledged elements, which `set` "
+        "allows. The workloads `set-full` and `register` forbid stale reads"
+    )
+    return replace(result, data={**result.data, "stale_reads": count, "statement": statement})
+
+
+def _count_stale_reads(reads: Sequence[Call], acknowledged_adds: Iterable[Call]) -> int:
+    """Count the reads of one set that lack an element that was acknowledged before they began."""
+    adds = sorted(acknowledged_adds, key=lambda add: add.end_time)
+    times = [add.end_time for add in adds]
+    elements = [value_key(add.invoke.value) for add in adds]
+    count = 0
+    for read in reads:
+        expected = elements[: bisect_left(times, read.invoke.time)]
+        if not set(_element_keys(read)).issuperset(expected):
+            count += 1
+    return count
 
 
 def _find_lagging_nodes(history: History, reads: Sequence[Call]) -> set[str]:

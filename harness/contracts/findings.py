@@ -29,7 +29,7 @@ class Finding(Struct, frozen=True, omit_defaults=True):
         identity: The fields that distinguish different failures with the same code. They must not
             depend on the seed, so they exclude times, node names, keys and values.
         details: JSON-compatible fields that describe this occurrence.
-        remedy: For an unknown verdict, how to resolve it, with the line or the option to add.
+        remedy: How to resolve an unknown verdict, or to allow a behavior that may be intended.
     """
 
     code: str

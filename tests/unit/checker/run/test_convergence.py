@@ -124,3 +124,13 @@ def test_single_node_is_valid_only_if_no_other_is_expected() -> None:
     assert run_checker(ConvergenceChecker(["n1"]), history).verdict == Verdict.VALID
     assert run_checker(ConvergenceChecker(["n1", "n2"]), history).verdict == Verdict.UNKNOWN
     assert run_checker(ConvergenceChecker(), history_from_rows(dumps={})).verdict == Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize(("log", "may_lag"), [([], True), ([1], False)])
+def test_recovery_time_is_suggested_unless_logs_rule_out_a_lag(
+    log: list[int], may_lag: bool
+) -> None:
+    dumps = {"n1": NodeState(log, None, "a"), "n2": NodeState(log, None, "b")}
+    result = run_checker(ConvergenceChecker(), history_from_rows(dumps=dumps))
+    assert result.verdict == Verdict.INVALID
+    assert ("recovery_time" in result.findings[0].remedy) == may_lag

@@ -123,3 +123,20 @@ def test_empty_replica_is_another_failure_than_one_with_holes() -> None:
     for elements, extent in (([], "all"), ([2], "some")):
         result = check_lost_writes(*intact, ("elements", "ok", elements, "n2"))
         assert result.findings[0].identity == {"extent": extent}
+
+
+def test_pass_counts_the_reads_that_lacked_an_acknowledged_element() -> None:
+    start = ("add", "ok", 1), ("add", "info", 2)
+    end = ("add", "ok", 3), ("elements", "ok", [1, 2, 3])
+    stale = check_lost_writes(*start, ("elements", "ok", [2]), *end)
+    assert stale.verdict == Verdict.VALID
+    assert stale.data["stale_reads"] == 1
+    assert "set-full" in stale.data["statement"]
+    assert "statement" not in check_lost_writes(*start, ("elements", "ok", [1]), *end).data
+
+
+def test_lag_is_suggested_only_if_another_node_has_the_element() -> None:
+    start = ("add", "ok", 1), ("elements", "ok", [], "n1")
+    missing = check_lost_writes(*start, ("elements", "ok", [1], "n2"))
+    assert "recovery_time" in missing.findings[0].remedy
+    assert not check_lost_writes(*start).findings[0].remedy
