@@ -55,14 +55,15 @@ class TransactionsOptions(KeyPoolOptions):
         max_txn_length: The maximum number of micro-operations in a transaction.
         replica_read_ratio: The fraction of transactions that only read, and that are sent to a
             random node instead of the one that the client would choose.
-        level: The isolation level to check. Separate several with commas.
+        level: The isolation level to check. Separate several with commas. The default follows a
+            SQL database's `isolation`, and is otherwise strict serializable.
         allow: Anomalies that the system is allowed to show.
     """
 
     read_ratio: Probability = 0.5
     max_txn_length: Count = MAX_TXN_LENGTH
     replica_read_ratio: Probability = 0.0
-    level: IsolationLevels = DEFAULT_LEVEL
+    level: IsolationLevels | None = None
     allow: AllowedAnomalies = ()
 
 
@@ -158,7 +159,7 @@ def _build_workload(
     name: str, write_f: str, nodes: Sequence[NodeId], rng: Random, options: TransactionsOptions
 ) -> Workload:
     """Build a workload of transactions whose write operation is `write_f` ("append" or "w")."""
-    checker = TransactionChecker(options.level, allow=",".join(options.allow))
+    checker = TransactionChecker(options.level or DEFAULT_LEVEL, allow=",".join(options.allow))
     pool = KeyPool(options, TRANSACTION_WRITES_PER_KEY, rng)
     source = TxnOpGenerator(pool, options.read_ratio, options.max_txn_length, rng, write_f)
     return Workload(

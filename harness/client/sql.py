@@ -55,6 +55,7 @@ from weaklink.harness.client.sql_operations import (
     SqlIsolation,
     UpsertForm,
     check_variety,
+    get_checked_level,
     set_isolation,
 )
 from weaklink.harness.client.sql_session import (
@@ -276,6 +277,14 @@ class SqlClientFactory:
         self.supports = frozenset(options.statements) or BUILT_IN_SQL_OPERATIONS
         self.read_operations = self.supports & READ_OPERATIONS
         self._statements = {f: parse_transaction(texts) for f, texts in options.statements.items()}
+
+    @property
+    def isolation_level(self) -> str:
+        """The checker's level for the clients' transactions, or "" if the server chooses it."""
+        if self._isolation is None:
+            return ""
+        is_postgres = self._dialect is POSTGRES_DIALECT
+        return get_checked_level(self._isolation, has_snapshot_isolation=is_postgres)
 
     async def check_login(self, node: NodeAddress) -> None:
         """Check that `node` accepts a login. A server can open its port before it is ready.

@@ -115,6 +115,26 @@ async def is_standby(session: SqlSession) -> bool:
     return bool((await session.execute("select pg_is_in_recovery()"))[0][0])
 
 
+def get_checked_level(isolation: SqlIsolation, *, has_snapshot_isolation: bool) -> str:
+    """Return the checker's level for a server's `isolation`.
+
+    The levels include real-time order, without which a lost commit could count as a late one.
+    PostgreSQL's serial order need not follow real time, although its snapshots do.
+
+    Args:
+        isolation: The level that clients ask for.
+        has_snapshot_isolation: Whether the server's repeatable read is snapshot isolation. By
+            default, InnoDB's writes bypass the snapshot, which leaves only read committed.
+    """
+    if isolation == "serializable":
+        return "serializable,strong-snapshot-isolation"
+    if isolation == "repeatable read" and has_snapshot_isolation:
+        return "strong-snapshot-isolation"
+    if isolation == "read uncommitted":
+        return "strong-read-uncommitted"
+    return "strong-read-committed"
+
+
 async def set_isolation(
     session: SqlSession, dialect: SqlDialect, level: SqlIsolation, *, may_be_standby: bool
 ) -> None:

@@ -141,7 +141,9 @@ class ServiceGroup(MultiServiceSystem):
         settings = adapter.client_settings if uses_builtin_clients else ClientSettings()
         self.client_settings = replace(settings, library=None, timeout=self._timeout)
         self.capabilities = replace(
-            self.capabilities, reads_anywhere=adapter.capabilities.reads_anywhere
+            self.capabilities,
+            reads_anywhere=adapter.capabilities.reads_anywhere,
+            isolation_level=adapter.capabilities.isolation_level,
         )
         self._has_dumps = adapter.reports_state and (
             uses_builtin_clients or service in self._programs

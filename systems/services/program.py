@@ -212,6 +212,7 @@ class ProgramSystem(ExternalSystem):
             supports_relays=True,  # Nodes learn their peers' addresses from the command.
             supports_peer_aliases=bool(peers_have_names or not knows_address),
             has_terms=True,
+            isolation_level=self._sql.isolation_level if self._sql else "",
             simulation=SimulationSupport.PYTHON,
             maintenance_tasks=tuple(options.maintenance),
             members_remove_themselves=members_remove_themselves,

@@ -32,6 +32,7 @@ from weaklink.harness.runner.building.workload_builder import WORKLOAD_BUILDERS,
 
 _SystemBuilder = Callable[[SystemSpec], System]
 
+_TRANSACTION_WORKLOADS = ("append", "rw-register")
 # Neither the system nor the workload is constructed from these fields of a plan.
 _UNRELATED_FIELDS = frozenset(
     {
@@ -98,6 +99,7 @@ class ResolvedPlan:
         self.unbound_system = self._build_system() if system_only else self._resolve()
         if self.unbound_system:
             self._check_overrides()
+            self._apply_isolation_level()
         if self.valid_system and (plan.fuzz.tolerated_faults or plan.fuzz.excluded_faults):
             self.valid_system.capabilities = add_plan_faults(self.valid_system, plan.fuzz)
 
@@ -261,6 +263,17 @@ class ResolvedPlan:
             return self._create_system(build, buildable_workload)
         self.errors += OptionErrors(unexplained).with_path_prefix("system").errors
         return system
+
+    def _apply_isolation_level(self) -> None:
+        """Make a transaction workload check the system's level, unless the plan names one."""
+        if self.valid_system is None or self.valid_workload is None:
+            return
+        level = self.valid_system.capabilities.isolation_level
+        spec = self.plan.workload
+        if level and spec.name in _TRANSACTION_WORKLOADS and not spec.options.get("level"):
+            spec = replace(spec, options={**spec.options, "level": level})
+            plan = replace(self.plan, workload=spec)
+            self.valid_workload = components.create_workload(plan, self.nodes)
 
     def _check_overrides(self) -> None:
         """Record errors for unknown settings or wrong types in the plan's `overrides` section."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from weaklink.harness.client.sql_operations import get_checked_level
 from weaklink.harness.contracts.external_system import ExternalCapabilities
 from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
@@ -98,6 +99,7 @@ def declare_mysql(
         excluded |= dict.fromkeys(POWER_FAILURES, "Without `sync_binlog: 1`, commits may be lost.")
     return replace(
         declare_faults(capabilities, SERVER_FAULTS, excluded, WALL_CLOCK_TIMERS),
+        isolation_level=_get_innodb_level(options),
         guarantees=_MYSQL_GUARANTEES,
         cluster_sizes=(1, 2),
         safe_settings=settings,
@@ -113,6 +115,7 @@ def declare_mariadb(
     excluded = _exclude_data_losses(options)
     return replace(
         declare_faults(capabilities, SERVER_FAULTS, excluded, WALL_CLOCK_TIMERS),
+        isolation_level=_get_innodb_level(options),
         guarantees=_MARIADB_GUARANTEES,
         cluster_sizes=(1,),
         safe_settings=settings,
@@ -139,10 +142,29 @@ def declare_galera(
     limits = WALL_CLOCK_TIMERS | dict.fromkeys((*CRASHES, "restart"), minority)
     return replace(
         declare_faults(capabilities, (*SERVER_FAULTS, *MEMBER_CHANGES), excluded, limits),
+        isolation_level=_get_galera_level(options),
         guarantees=_GALERA_GUARANTEES,
         cluster_sizes=(3, 5),
         safe_settings=settings,
     )
+
+
+def _get_innodb_level(options: MariaDbOptions) -> str:
+    return get_checked_level(options.isolation, has_snapshot_isolation=_has_snapshots(options))
+
+
+def _get_galera_level(options: MariaDbOptions) -> str:
+    """Return the level of a cluster, whose nodes share no locks, and may serve stale reads."""
+    if options.isolation in ("read uncommitted", "read committed"):
+        return _get_innodb_level(options)
+    if _has_snapshots(options):
+        return "snapshot-isolation,strong-read-committed"
+    return "strong-read-committed"
+
+
+def _has_snapshots(options: MariaDbOptions) -> bool:
+    settings = {name.replace("-", "_"): value for name, value in options.settings.items()}
+    return str(settings.get("innodb_snapshot_isolation")).lower() in ("on", "true", "1")
 
 
 def _exclude_data_losses(options: MariaDbOptions) -> dict[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from weaklink.harness.client.sql_operations import get_checked_level
 from weaklink.harness.contracts.external_system import ExternalCapabilities
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
 from weaklink.systems.databases.database_options import PatroniOptions, PostgresOptions
@@ -55,6 +56,7 @@ def declare_postgres(
     excluded = {**_exclude_data_losses(options), "silent-wipe": ONLY_PRIMARY}
     return replace(
         declare_faults(capabilities, SERVER_FAULTS, excluded, WALL_CLOCK_TIMERS),
+        isolation_level=get_checked_level(options.isolation, has_snapshot_isolation=True),
         guarantees=_list_guarantees(options),
         cluster_sizes=(1, 2, 3),
         safe_settings=settings,
@@ -86,6 +88,7 @@ def declare_patroni(
     )
     return replace(
         declare_faults(capabilities, CLUSTER_FAULTS, excluded, WALL_CLOCK_TIMERS),
+        isolation_level=get_checked_level(options.isolation, has_snapshot_isolation=True),
         guarantees=(durability, snapshots),
         cluster_sizes=(3,),
         safe_settings=_list_safe_settings(options, nodes),

@@ -4,9 +4,12 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.histories import build_history, ok_op
+from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.runner.building.components import create_workload
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.systems.databases.mysql import MySqlSystem
 
 OLD_POSTGRES = {"name": "postgres", "version": "12.3"}
@@ -36,3 +39,59 @@ def test_mysql_replicas_are_read_only_and_follow_the_first_node() -> None:
     assert not source["start.sql"]
     assert "read_only=on" in replica["my.cnf"]
     assert "source_host = 'n1.test'" in replica["start.sql"]
+
+
+FIRST_APPEND = ok_op(0, 2, 0, "txn", [["r", 1, []], ["r", 2, []], ["append", 1, 1]])
+# Each continues a history that starts with FIRST_APPEND.
+ANOMALIES = {
+    "write-skew": [ok_op(1, 3, 1, "txn", [["r", 1, []], ["append", 2, 2]])],
+    "lost-update": [ok_op(1, 3, 1, "txn", [["r", 1, []], ["append", 1, 2]])],
+    "stale-read": [ok_op(3, 4, 1, "txn", [["r", 1, []]])],
+    "lost-write": [
+        ok_op(3, 4, 1, "txn", [["append", 1, 2]]),
+        ok_op(5, 6, 2, "txn", [["r", 1, [2]]]),
+    ],
+}
+READ_COMMITTED = {"write-skew", "lost-update", "stale-read"}
+REPEATABLE = {"isolation": "repeatable read"}
+SNAPSHOTS = {"settings": {"innodb_snapshot_isolation": "ON"}}
+
+
+def make_program(scheme: str, **options: str) -> dict[str, Any]:
+    url = scheme + "://user@{address}:{client}/test"
+    return {"command": ["server", "{client}"], "client": {"sql": {"url": url, **options}}}
+
+
+@pytest.mark.parametrize(
+    ("system", "options", "allowed"),
+    [
+        ("postgres", {}, READ_COMMITTED),
+        ("postgres", {"level": "strict-serializable"}, set()),
+        ({"name": "postgres", **REPEATABLE}, {}, {"write-skew"}),
+        ({"name": "patroni", "isolation": "serializable"}, {}, set()),
+        ("mysql", {}, READ_COMMITTED),
+        ({"name": "mariadb", **SNAPSHOTS}, {}, {"write-skew"}),
+        (
+            {"name": "galera", "isolation": "serializable", **SNAPSHOTS},
+            {},
+            {"write-skew", "stale-read"},
+        ),
+        ({"services": {"db": {"postgres": REPEATABLE}}}, {}, {"write-skew"}),
+        (make_program("postgresql", **REPEATABLE), {}, {"write-skew"}),
+        (make_program("mysql", **REPEATABLE), {}, READ_COMMITTED),
+        (make_program("postgresql"), {}, set()),
+        ("etcd", {}, set()),
+    ],
+)
+def test_checked_level_follows_the_isolation_unless_the_plan_names_one(
+    system: Any, options: dict[str, str], allowed: set[str]
+) -> None:
+    keys = {"system": system, "driver": "live", "workload": {"name": "append", **options}}
+    if "services" not in system:
+        keys["nodes"] = 1
+    resolved = ResolvedPlan(PlanDraft(keys).parse().require_valid())
+    assert not resolved.errors
+    checker = resolved.workload.checkers["transactions"]
+    for name, ops in ANOMALIES.items():
+        result = checker.check(build_history(FIRST_APPEND, *ops), UnlimitedBudget())
+        assert result.verdict == ("valid" if name in allowed else "invalid"), name
