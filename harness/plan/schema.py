@@ -669,10 +669,10 @@ def list_package_names(plan: Plan) -> tuple[str, ...]:
 
     Faults that share a name get their position in the plan as a suffix, such as "kill-2".
     """
-    faults = [fault.name for fault in plan.nemesis]
+    faults = [fault.name.rpartition(":")[2] for fault in plan.nemesis]
     counts = Counter(faults)
     return tuple(
-        name.rpartition(":")[2] + (f"-{position}" if counts[name] > 1 else "")
+        f"{name}-{position}" if counts[name] > 1 else name
         for position, name in enumerate(faults, 1)
     )
 

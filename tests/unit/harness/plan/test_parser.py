@@ -13,8 +13,14 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.service_time import ServiceTimes
-from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
+from weaklink.harness.plan.parser import PlanDraft, read_plan
+from weaklink.harness.plan.schema import (
+    ComponentSpec,
+    Plan,
+    Thresholds,
+    dump_plan,
+    list_package_names,
+)
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.store.history_loader import load as load_history
 
@@ -374,3 +380,10 @@ def test_environment_values_keep_their_spelling(tmp_path: Path, text: str) -> No
     services = f"services: {{api: {{{variables}}}}}"
     plan = read_plan_text(tmp_path, f"system: {{{services}}}{rest}")
     assert plan.system.options["services"]["api"]["environment"] == {"A": text}
+
+
+def test_faults_from_different_modules_get_distinct_names_in_the_history() -> None:
+    faults = ["kill", "mine:kill", "a:flood", "b:flood", "mine:drain"]
+    plan = PlanDraft({"system": "toy", "workload": "register", "nemesis": faults}).parse()
+    names = list_package_names(plan.require_valid())
+    assert names == ("kill-1", "kill-2", "flood-3", "flood-4", "drain")
