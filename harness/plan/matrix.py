@@ -29,6 +29,7 @@ MAX_CELLS = 1000
 _RESERVED_KEYS = ("include", "exclude", "show")
 # Reproduction commands give these keys their real values, which therefore cannot have names.
 _UNNAMED_DIMENSIONS = ("driver", "seed", "test_count")
+_PER_RUN_KEYS = ("seed", "test_count")  # These values also differ from those of the run's cell.
 
 
 class MatrixValue(NamedTuple):
@@ -110,7 +111,7 @@ class PlanMatrix:
             for key, child in rule.settings.items():
                 message = f"not a dimension: {suggest_spelling(key, self._dimensions)}"
                 raise _error(child, message, OptionCode.UNKNOWN_KEY)
-        self._reject_conflicts()
+        _reject_conflicts({name: dimension.listed for name, dimension in self._dimensions.items()})
 
     def is_selector(self, override: FieldOverride) -> bool:
         """Return whether an override selects a value of a dimension."""
@@ -142,6 +143,8 @@ class PlanMatrix:
                 raise PlanError.from_location(location, message, OptionCode.CONFLICT)
             varied[name] = self._resolve_values(selectors)
 
+        self._reject_overridden_dimensions(overrides)
+
         cells = []
         for values in self._select_combinations(selected | varied):
             settings: dict[str, PlanNode] = {}
@@ -160,12 +163,26 @@ class PlanMatrix:
             raise PlanError.from_location(self.location, message, OptionCode.CONFLICT)
         return cells
 
+    def _reject_overridden_dimensions(self, overrides: Sequence[FieldOverride]) -> None:
+        """Raise PlanError if overrides leave nothing but the names of a dimension's values."""
+        flags = {override.field: override.flag for override in overrides if not override.appends}
+        for name, dimension in self._dimensions.items():
+            keys = sorted({key for value in dimension.listed for key in value.settings})
+            if name not in flags and keys and all(key in flags for key in keys):
+                message = (
+                    f"the dimension {name!r} sets only {', '.join(keys)}, so its cells would be "
+                    f"the same. Select one with --set {name}=NAME"
+                )
+                location = SourceLocation(flags[keys[0]])
+                raise PlanError.from_location(location, message, OptionCode.CONFLICT)
+
     def _select_combinations(
         self, replaced: Mapping[str, list[MatrixValue]]
     ) -> list[dict[str, MatrixValue]]:
         """Return the values of each cell, given those that the command line asks for."""
         choices = {name: dimension.listed for name, dimension in self._dimensions.items()}
         choices |= replaced
+        _reject_conflicts(choices)
         cells = [
             cell
             for cell in self._multiply(choices)
@@ -198,7 +215,8 @@ class PlanMatrix:
             node = parse_override(selector, self._environ, issues)
             if node is None or issues:
                 raise PlanError(issues)
-            if value := _find_value(dimension, node):
+            value = _find_value(dimension, node)
+            if value and (dimension.has_names or value.settings[name].is_same_value(node)):
                 values[selector.text] = value
             elif dimension.has_names:
                 raise _unknown_value_error(dimension, node)
@@ -237,17 +255,25 @@ class PlanMatrix:
             names = ", ".join(self._dimensions) or "the matrix has none"
             message = f"expected a value of at least one dimension ({names})"
             raise _error(entry, message, OptionCode.MISSING_KEY)
+        for key in _PER_RUN_KEYS:
+            if settings and key in values:
+                message = (
+                    f"other keys cannot depend on `{key}`, because the command that reproduces a "
+                    "run changes it. Set them together in a dimension with named values"
+                )
+                raise _error(entry.value[key], message, OptionCode.CONFLICT)
         return _Rule(values, settings)
 
-    def _reject_conflicts(self) -> None:
-        """Raise PlanError if two dimensions set one key, since one label would then be wrong."""
-        owners: dict[str, str] = {}
-        for name, dimension in self._dimensions.items():
-            for value in dimension.listed:
-                for key, node in value.settings.items():
-                    if owners.setdefault(key, name) != name:
-                        message = f"the dimension {owners[key]!r} also sets {key}"
-                        raise _error(node, message, OptionCode.CONFLICT)
+
+def _reject_conflicts(choices: Mapping[str, Sequence[MatrixValue]]) -> None:
+    """Raise PlanError if two dimensions set one key, since one label would then be wrong."""
+    owners: dict[str, str] = {}
+    for name, values in choices.items():
+        for value in values:
+            for key, node in value.settings.items():
+                if owners.setdefault(key, name) != name:
+                    message = f"the dimension {owners[key]!r} also sets {key}"
+                    raise _error(node, message, OptionCode.CONFLICT)
 
 
 def _drop_keys_of_removed_faults(settings: dict[str, PlanNode]) -> dict[str, PlanNode]:
@@ -297,13 +323,11 @@ def _make_value(dimension: str, label: str, settings: Mapping[str, PlanNode]) ->
 
 def _find_value(dimension: _Dimension, node: PlanNode) -> MatrixValue | None:
     """Return the known value that `node` repeats, or whose label it is."""
-    if value := dimension.known.get(node.spelling or str(node.value)):
-        return value
     if not dimension.has_names:
         for value in dimension.known.values():
-            if value.settings[value.selector.field].to_builtins() == node.to_builtins():
+            if value.settings[value.selector.field].is_same_value(node):
                 return value
-    return None
+    return dimension.known.get(node.spelling or str(node.value))
 
 
 def _parse_flag(argument: str) -> list[FieldOverride]:

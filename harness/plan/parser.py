@@ -36,7 +36,7 @@ from weaklink.harness.plan.schema import (
     PlanDocument,
     ScheduledOp,
 )
-from weaklink.harness.plan.secret_variables import record_variables
+from weaklink.harness.plan.secret_variables import collect_file_variables, record_variables
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.template_fields import protect_variables
 from weaklink.harness.plan.yaml_source import (
@@ -183,6 +183,7 @@ class PlanDraft:
         self._path = None if isinstance(source, Mapping) else source
         self.tree = _read_tree(source, self._environ, self._issues, text)
         self._include_system_file()
+        self._file_variables = collect_file_variables(self.tree, self._environ)
 
         changes = list(map(_as_override, overrides))
         has_matrix = "matrix" in self.tree.value or any(map(_edits_matrix, changes))
@@ -257,7 +258,7 @@ class PlanDraft:
 
         if plan:
             # 3. Note which values came from secrets, so that they are never saved.
-            plan = record_variables(plan, tree, self._environ)
+            plan = record_variables(plan, tree, self._environ, self._file_variables)
 
             # 4. Apply the defaults and the rules of the optional packages.
             for section in plan.sections:

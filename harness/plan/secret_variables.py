@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -54,17 +54,42 @@ def find_secret_names(variables: Mapping[str, str], declared: Collection[str]) -
     }
 
 
-def record_variables(plan: Plan, tree: PlanNode, environ: Mapping[str, str]) -> Plan:
+def collect_file_variables(tree: PlanNode, environ: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the variables of a whole plan file, with None for those that any cell keeps secret.
+
+    A command that reads the file needs them all, even those in other cells or in replaced values.
+    """
+    names = find_variable_names(tree.collect_variables().values())
+    if not names:
+        return {}
+    secret_names = _select_secret_names(names, list(_find_declared_secrets(tree)), environ)
+    return {
+        name: None if name in secret_names else environ[name] for name in names if name in environ
+    }
+
+
+def _find_declared_secrets(node: PlanNode, *, is_declaration: bool = False) -> Iterator[str]:
+    if is_declaration and isinstance(node.value, str):
+        yield node.value
+    for key, child in node.children():
+        declares = is_declaration or str(key).partition(".")[0] == "secrets"
+        yield from _find_declared_secrets(child, is_declaration=declares)
+
+
+def record_variables(
+    plan: Plan, tree: PlanNode, environ: Mapping[str, str], file_variables: Mapping[str, str | None]
+) -> Plan:
     """Return the plan with its `variables` and `shell_variables`.
 
     Args:
         plan: A newly converted plan.
         tree: Its YAML tree, which remembers where variables were expanded.
         environ: The values with which they were expanded.
+        file_variables: The result of `collect_file_variables`, before any override.
     """
     expansions = tree.collect_variables()
     names = find_variable_names(expansions.values())
-    secret_names = _select_secret_names(names, plan.secrets, environ)
+    secret_names = _select_secret_names([*names, *file_variables], plan.secrets, environ)
     public = {name: environ.get(name) for name in names if name not in secret_names}
     in_templates = {
         name: protect_braces(value) if value else value for name, value in public.items()
@@ -79,6 +104,8 @@ def record_variables(plan: Plan, tree: PlanNode, environ: Mapping[str, str]) -> 
             variables[stable_field_path(field), value] = expand_selected(written, public_values)
 
     shell_variables = {name: public.get(name) for name in names if name in environ}
+    for name, file_value in file_variables.items():
+        shell_variables.setdefault(name, None if name in secret_names else file_value)
     return replace(plan, variables=variables, shell_variables=shell_variables)
 
 

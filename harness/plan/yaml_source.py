@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import copy
 from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any
@@ -129,6 +130,28 @@ class PlanNode(Struct):
         if isinstance(self.value, list):
             return [child.to_builtins() for child in self.value]
         return self.value
+
+    def is_same_value(self, other: PlanNode) -> bool:
+        """Return whether two nodes are interchangeable at any key of a plan.
+
+        Their scalars must have the same type and spelling, because 1.10 is not the version 1.1.
+        """
+        if type(self.value) is not type(other.value):
+            return False
+        if isinstance(self.value, dict | list):
+            own = dict(self.children())
+            others = dict(other.children())
+            return own.keys() == others.keys() and all(
+                child.is_same_value(others[key]) for key, child in own.items()
+            )
+        if self.value is None:
+            return True
+        return self._spell() == other._spell()
+
+    def _spell(self) -> str:
+        if self.spelling is not None:
+            return self.spelling
+        return str(self.value).lower() if isinstance(self.value, bool) else str(self.value)
 
     def collect_variables(self, field: str = "") -> dict[tuple[str, str], str]:
         """Return `{(field path, expanded value): source text}` for values that use variables.
@@ -440,9 +463,17 @@ def _expand_shorthand(node: PlanNode, path: list[str]) -> None:
     if node.value is None:
         node.value = [] if path == ["nemesis"] else {}
     elif isinstance(node.value, str) and path in (["system"], ["workload"]):
-        node.value = {"name": PlanNode(node.value, node.location, path=node.path)}
+        node.value = {"name": _move_scalar(node)}
     elif isinstance(node.value, str) and len(path) == 2 and path[0] == "nemesis":
-        node.value = {"fault": PlanNode(node.value, node.location, path=node.path)}
+        node.value = {"fault": _move_scalar(node)}
+
+
+def _move_scalar(node: PlanNode) -> PlanNode:
+    """Return a copy of a scalar, and make `node` forget how that scalar was written."""
+    scalar = copy(node)
+    node.source_text = ""
+    node.spelling = None
+    return scalar
 
 
 def _unreadable_error(path: Path, message: str) -> PlanError:

@@ -28,14 +28,17 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
             "0s",
         ]
     argv += ["--seed", str(plan.seed)]
-    if plan.test_count > 1 or overrides.test_count is not None:  # The plan file may set it too.
+    assignments = _list_assignments(plan, overrides)
+    counts = [assignment for assignment in assignments if assignment.startswith("test_count=")]
+    # An option may have replaced a larger count in the plan file.
+    if plan.test_count > 1 or overrides.test_count is not None or counts:
         argv += ["--test-count", "1"]
     if overrides.hosts is not None:
         argv += ["--hosts", overrides.hosts]
     if overrides.time_limit is not None:
         argv += ["--time-limit", overrides.time_limit]
-    for assignment in _list_assignments(plan, overrides):
-        if not assignment.startswith("test_count="):
+    for assignment in assignments:
+        if assignment not in counts:
             argv += ["--set", assignment]
     for code in overrides.accept_gaps:
         argv += ["--accept-gap", code]

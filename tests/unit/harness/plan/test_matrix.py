@@ -140,6 +140,17 @@ def test_label_does_not_reveal_a_variable(monkeypatch: pytest.MonkeyPatch) -> No
     assert "hunter2" not in "".join(saved)
 
 
+def test_command_has_the_variables_of_other_cells_but_not_their_secrets(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("PIN", "hunter2")
+    monkeypatch.setenv("WORD", "oops")
+    plain, _ = load(
+        "{mode: {plain: {}, strict: {secrets: [PIN], logs.forbid: ['${PIN}', '${WORD}']}}}"
+    )
+    assert plain.shell_variables == {"PIN": None, "WORD": "oops"}
+
+
 def test_value_can_name_a_system_file() -> None:
     Path("store.yaml").write_text("name: raft")
     assert [plan.system.name for plan in load("{system: [toy, store.yaml]}")] == ["toy", "raft"]
@@ -163,3 +174,39 @@ def test_error_for_a_delay_of_zero_suggests_a_baseline_that_works() -> None:
     text = f"{matrix}  {baseline}\n{faults}"
     assert [len(plan.nemesis) for plan in load(text)] == [0, 1]
     assert [len(plan.nemesis) for plan in load(text, "nemesis.0.delay=0")] == [0]
+
+
+SIZES = "{size: {three: {nodes: 3}, seven: {nodes: 7}}}"
+
+
+@pytest.mark.parametrize(
+    ("set_options", "flags"),
+    [((), ("nodes=3,5",)), (("size=seven",), ("nodes=3,5",)), (("nodes=5",), ())],
+)
+def test_option_cannot_make_the_names_of_values_wrong(
+    set_options: tuple[str, ...], flags: tuple[str, ...]
+) -> None:
+    with pytest.raises(PlanError) as raised:
+        load(SIZES, *set_options, flags=flags)
+    assert [issue.code for issue in raised.value.issues] == [OptionCode.CONFLICT]
+
+
+def test_option_may_change_a_selected_value_or_a_part_of_each() -> None:
+    (plan,) = load(SIZES, "size=seven", "nodes=5")
+    assert (plan.nodes, plan.cell) == (5, ())
+    plans = load("{size: {three: {nodes: 3, rate: 3}, seven: {nodes: 7, rate: 7}}}", "rate=5")
+    assert [(plan.nodes, plan.rate) for plan in plans] == [(3, 5), (7, 5)]
+
+
+def test_quoted_number_stays_text_although_the_matrix_has_that_number() -> None:
+    with pytest.raises(PlanError) as raised:
+        load("{nodes: [3, 5]}", "nodes='3'")
+    assert [issue.code for issue in raised.value.issues] == [OptionCode.WRONG_TYPE]
+
+
+@pytest.mark.parametrize("key", ["seed", "test_count"])
+def test_included_keys_cannot_depend_on_what_a_reproduction_changes(key: str) -> None:
+    with pytest.raises(PlanError) as raised:
+        load(f"{{{key}: [1, 2], include: {{{key}: 2, nodes: 5}}}}")
+    assert [issue.path for issue in raised.value.issues] == [f"matrix.include.{key}"]
+    assert list_labels(load(f"{{{key}: [1], include: {{{key}: 2}}}}")) == ["1", "2"]
