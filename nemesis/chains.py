@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
+from weaklink.harness.contracts.targets import NameKind, NodesByName, Target, list_names
 from weaklink.harness.generator.base import Context, Generator, GeneratorStep
 from weaklink.harness.generator.threads import AnyGenerator
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.op import NEMESIS, Op
 from weaklink.harness.injection.triggers import END_SUFFIX
-from weaklink.nemesis import target
 
 
 class FaultLabel(Struct, frozen=True):
@@ -32,7 +32,7 @@ class WaitingFault(Struct, frozen=True):
     """A fault whose generator is created when the moment that it `follows` has come."""
 
     follows: str
-    create_generator: Callable[[target.NodesByLabel], Generator]
+    create_generator: Callable[[NodesByName], Generator]
 
 
 class FaultChains(Struct, frozen=True):
@@ -48,7 +48,7 @@ class FaultChains(Struct, frozen=True):
     running: Generator
     waiting: Sequence[WaitingFault]
     labels: Mapping[str, FaultLabel]
-    nodes: target.NodesByLabel = {}
+    nodes: NodesByName = {}
 
     wants_events = True
 
@@ -77,10 +77,13 @@ class FaultChains(Struct, frozen=True):
         return FaultChains(AnyGenerator((*running.inner, *begun)), waiting, self.labels, nodes)
 
 
-def find_chain_errors(entries: Sequence[Mapping[str, Any]]) -> Iterator[OptionError]:
+def find_chain_errors(
+    entries: Sequence[Mapping[str, Any]], targets: Mapping[int, Sequence[Target]]
+) -> Iterator[OptionError]:
     """Yield an error for each repeated label, and each reference that cannot be resolved.
 
-    `entries` are the options of all faults of a plan, which need not be valid.
+    `entries` are the options of all faults of a plan, which need not be valid. `targets` has those
+    of the valid faults, by their index.
     """
     labels: list[str] = []
     for index, options in enumerate(entries):
@@ -91,14 +94,12 @@ def find_chain_errors(entries: Sequence[Mapping[str, Any]]) -> Iterator[OptionEr
                 (*path, "follows"), follows.removesuffix(END_SUFFIX), labels
             )
 
-        for key in ("targets", target.GROUPS):
-            for name_path, name in target.names_with_paths(options.get(key), (*path, key)):
-                referenced = target.get_referenced_label(name)
-                if referenced and follows is None:
-                    message = f"{name} requires `follows`"
-                    yield OptionError(name_path, message, OptionCode.MISSING_KEY)
-                elif referenced:
-                    yield from _check_reference(name_path, referenced, labels)
+        for name in list_names(targets.get(index, ()), NameKind.REFERENCE):
+            name_path = (*path, *name.path)
+            if follows is None:
+                yield OptionError(name_path, f"{name} requires `follows`", OptionCode.MISSING_KEY)
+            else:
+                yield from _check_reference(name_path, name.word, labels)
 
         label = options.get("label")
         if label in labels:

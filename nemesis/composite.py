@@ -80,11 +80,7 @@ class CompositeNemesis:
 
         If `op` targets one service, that nemesis sees only the service's nodes.
         """
-        service, local_target = target.split_service(op.value.get("targets"))
-        if service:
-            view = view.for_service(service)
-            op = replace(op, value={**op.value, "targets": local_target})
-        view = self._add_active_faults(view)
+        view = self._add_active_faults(target.narrow_to_service(op, view))
 
         planned = self._nemeses[get_package_name(op)].plan_actions(op, view, rng)
         if isinstance(planned, Sequence):

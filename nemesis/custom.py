@@ -42,11 +42,13 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     StrobeClock,
 )
+from weaklink.harness.contracts.targets import NodeSetTarget
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.nemesis import fault_report
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.package import NemesisPackage, schedule_fault
+from weaklink.nemesis.target_validation import ANY_NODES, TargetScope
 
 FaultFunction = Callable[[Op, ClusterView, Random], Iterable[Action]]
 
@@ -159,6 +161,7 @@ def build_custom_package(
     rng: Random,
     interval: Nanos,
     name: str,
+    scope: TargetScope = ANY_NODES,
 ) -> NemesisPackage:
     """Build a user-defined fault, and combine it with its schedule.
 
@@ -170,6 +173,7 @@ def build_custom_package(
         rng: The source of the schedule's randomness.
         interval: The mean time between injections, unless `entry` sets one.
         name: The name of this fault in the history.
+        scope: The services and nodes that its triggers may name.
 
     Raises:
         OptionErrors: If options are invalid.
@@ -190,9 +194,8 @@ def build_custom_package(
         name,
         getattr(fault_fn, "needs", frozenset()),
     )
-    return schedule_fault(
-        FaultDefinition(nemesis, START_FAULT, STOP_FAULT), schedule, "", rng, interval, name
-    )
+    fault = FaultDefinition(nemesis, START_FAULT, STOP_FAULT)
+    return schedule_fault(fault, schedule, [NodeSetTarget(())], rng, interval, name, scope)
 
 
 def _call_user_fault(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from inspect import getdoc
 from typing import Any
 
@@ -12,12 +12,26 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.grudges import describe_grudge
 from weaklink.harness.contracts.nemesis import CLIENTS, QUORUM_SAFE, TRIGGER_NODE, resolve_count
 from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.targets import (
+    OTHERS,
+    TARGET_KEYS,
+    GroupsTarget,
+    GrudgeTarget,
+    NameKind,
+    NodeSetTarget,
+    PairsTarget,
+    ShapeTarget,
+    Target,
+    TargetName,
+    TargetNames,
+    list_names,
+    parse_targets,
+)
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
-from weaklink.harness.injection.link_selector import LinkSelector
 from weaklink.harness.injection.triggers import END_SUFFIX, ScheduleOptions, trigger_verb
-from weaklink.nemesis import clock, disk, membership, network, process, rolling_restart, target
+from weaklink.nemesis import clock, disk, membership, network, process, rolling_restart
 from weaklink.nemesis.leadership import TransferOptions
-from weaklink.nemesis.links import LinkResolver, is_shape
+from weaklink.nemesis.links import LinkResolver
 from weaklink.nemesis.maintenance import MaintenanceOptions
 from weaklink.nemesis.options import FaultOptions
 
@@ -33,7 +47,7 @@ _KEYWORDS = {
     QUORUM_SAFE: "a node without which a majority remains",
     CLIENTS: "the clients",
     TRIGGER_NODE: "that node",
-    target.OTHERS: "all other nodes",
+    OTHERS: "all other nodes",
 }
 _SHAPES = {
     "majorities-ring": "cut links so that each node hears from a different majority",
@@ -70,18 +84,20 @@ class FaultDescriber:
         self._time_limit = time_limit
         self._interval = interval
 
-    def describe(self, options: FaultOptions, default_duration: Nanos | None) -> list[str]:
+    def describe(
+        self, options: FaultOptions, targets: Sequence[Target], default_duration: Nanos | None
+    ) -> list[str]:
         """Return the lines that describe a fault.
 
         Args:
-            options: The fault's options, with the names of services expanded.
+            options: The fault's options.
+            targets: Its targets.
             default_duration: The duration that this type of fault has by default, if any.
         """
         if own_description := options.describe():
             return [own_description]
         start = self._describe_start(options)
-        alternatives = target.list_alternatives(options.effective_targets())
-        actions = [self._describe_action(options, alternative) for alternative in alternatives]
+        actions = [self._describe_action(options, target) for target in targets]
         if len(actions) == 1:
             lines = [f"{start}, {actions[0]}."]
         else:
@@ -91,7 +107,7 @@ class FaultDescriber:
             lines.append(f"At {format_duration(options.until)}, the fault ends for good.")
         if options.label:
             lines.append(f"Its label is `{options.label}`.")
-        return [*lines, *_list_remarks(options)]
+        return [*lines, *_list_remarks(options, targets)]
 
     def _describe_start(self, schedule: ScheduleOptions) -> str:
         if schedule.trigger is not UNSET or schedule.follows:
@@ -109,8 +125,8 @@ class FaultDescriber:
 
     def _describe_trigger(self, schedule: ScheduleOptions) -> str:
         events = " or ".join(
-            self._describe_event(text, selector)
-            for _, text, selector in schedule.written_triggers()
+            self._describe_event(text, selection)
+            for _, text, selection in schedule.written_triggers()
         )
         text = f"Whenever {events}"
         if schedule.follows:
@@ -129,19 +145,22 @@ class FaultDescriber:
             text += f", {format_duration(schedule.trigger_delay)} later"
         return text
 
-    def _describe_event(self, text: str, selector: LinkSelector) -> str:
+    def _describe_event(self, text: str, selection: Mapping[str, Any]) -> str:
         event = text if trigger_verb(text) else f"reports `{text}`"
-        if selector.groups or selector.links:
-            return f"a node {event} {self._describe_links(LinkResolver(selector), None)}"
-        if selector.clients is False:
+        targets: Sequence[Target] = ()
+        if selection.keys() & TARGET_KEYS:
+            targets = parse_targets(selection, self._system.services if self._system else {})
+        if targets and not isinstance(targets[0], NodeSetTarget):
+            resolver = LinkResolver(selection.get("direction", UNSET), UNSET)
+            return f"a node {event} {self._describe_links(resolver, targets[0])}"
+        if selection.get("clients") is False:
             event += " (except to or from a client)"
         subjects = []
-        for _, name in target.names_with_paths(selector.targets):
-            service, keyword = target.split_service(name)
-            if keyword == "all":
-                subjects.append(f"a node of {service}" if service else "a replica")
+        for name in list_names(targets):
+            if name.word == "all":
+                subjects.append(f"a node of {name.service}" if name.service else "a replica")
             else:
-                subjects.append(self._describe_nodes(name))
+                subjects.append(self._describe_name(name))
         return f"{' or '.join(subjects) or 'a node'} {event}"
 
     def _describe_end(self, options: FaultOptions, default_duration: Nanos | None) -> str:
@@ -176,67 +195,72 @@ class FaultDescriber:
             return f"Each node is down for {length}, and the next one follows {gap} later."
         return f"This lasts {length}."
 
-    def _describe_action(self, options: FaultOptions, spec: Any) -> str:
+    def _describe_action(self, options: FaultOptions, target: Target) -> str:
         if isinstance(options, MaintenanceOptions):
-            return f"run the task `{options.task}` on {self._describe_nodes(spec)}"
+            return f"run the task `{options.task}` on {self._describe_nodes(target.names)}"
         if not isinstance(options, network.LinkFaultOptions):
-            return _describe_effect(options, self._describe_nodes(spec))
+            return _describe_effect(options, self._describe_nodes(target.names))
         direction = options.direction or "both"
         has_pairs = options.links or (options.groups and direction != "both")
         if isinstance(options, network.PartitionOptions) and not has_pairs:
-            return self._describe_partition(spec, direction)
-        traffic = self._describe_links(options.create_resolver(), spec)
+            return self._describe_partition(target, direction)
+        traffic = self._describe_links(options.create_resolver(), target)
         return _describe_effect(options, f"the traffic {traffic}")
 
-    def _describe_links(self, resolver: LinkResolver, spec: Any) -> str:
+    def _describe_links(self, resolver: LinkResolver, target: Target) -> str:
         """Return a phrase such as "from n1 to n2" for the links that `resolver` selects."""
-        selector = resolver.selector
-        template = _PAIR_TEMPLATES[selector.direction or "both"]
-        if selector.links:
-            pairs = [template.format(*map(self._describe_nodes, pair)) for pair in selector.links]
-            return join_with_conjunction(pairs, "and")
-        if selector.groups:
-            first, *rest = (f"({self._describe_nodes(group)})" for group in selector.groups)
-            return template.format(first, " and ".join(rest))
-        if isinstance(spec, dict):
-            pairs = [f"from {self._describe_nodes(spec[node])} to {node}" for node in spec]
-            return join_with_conjunction(pairs, "and")
-        if is_shape(spec):
-            return f"on the links that the partition `{spec}` would cut"
-        preposition = _PREPOSITIONS[selector.direction or resolver.target_direction]
-        return f"{preposition} {self._describe_nodes(spec)}"
+        template = _PAIR_TEMPLATES[resolver.direction or "both"]
+        match target:
+            case PairsTarget():
+                pairs = [template.format(*map(self._describe_name, pair)) for pair in target.pairs]
+                return join_with_conjunction(pairs, "and")
+            case GroupsTarget():
+                first, *rest = (f"({self._describe_nodes(group)})" for group in target.groups)
+                return template.format(first, " and ".join(rest))
+            case GrudgeTarget():
+                pairs = [
+                    f"from {self._describe_nodes(senders)} to {node}"
+                    for node, senders in target.senders.items()
+                ]
+                return join_with_conjunction(pairs, "and")
+            case ShapeTarget():
+                return f"on the links that the partition `{target.name}` would cut"
+        preposition = _PREPOSITIONS[resolver.direction or resolver.target_direction]
+        return f"{preposition} {self._describe_nodes(target.names)}"
 
-    def _describe_partition(self, spec: Any, direction: str) -> str:
-        if target.has_form(spec, target.GROUPS):
-            groups = [f"({self._describe_nodes(group)})" for group in target.list_groups(spec)]
-            return f"split the network into the groups {join_with_conjunction(groups, 'and')}"
-        if isinstance(spec, dict):
-            return f"cut links so that {describe_grudge(spec, ())}"
-        service, keyword = target.split_service(spec)
-        if isinstance(keyword, str) and keyword in _SHAPES:
-            return f"{_SHAPES[keyword]}, within {service}" if service else _SHAPES[keyword]
+    def _describe_partition(self, target: Target, direction: str) -> str:
+        match target:
+            case GroupsTarget():
+                groups = [f"({self._describe_nodes(group)})" for group in target.groups]
+                return f"split the network into the groups {join_with_conjunction(groups, 'and')}"
+            case GrudgeTarget():
+                return f"cut links so that {describe_grudge(target.encode(), ())}"
+            case ShapeTarget(name):
+                shape = _SHAPES[name.word]
+                return f"{shape}, within {name.service}" if name.service else shape
+        nodes = self._describe_nodes(target.names)
         if direction == "inbound":
-            return f"drop the messages from all other nodes to {self._describe_nodes(spec)}"
+            return f"drop the messages from all other nodes to {nodes}"
         if direction == "outbound":
-            return f"drop the messages from {self._describe_nodes(spec)} to all other nodes"
-        if keyword == "majority":  # As in `LinkResolver`, the smaller side is the isolated one.
-            spec = spec.removesuffix("majority") + "minority"
-        return f"cut off {self._describe_nodes(spec)} from all other nodes"
+            return f"drop the messages from {nodes} to all other nodes"
+        return f"cut off {nodes} from all other nodes"
 
-    def _describe_nodes(self, spec: Any) -> str:
-        if isinstance(spec, list):
-            phrases = []
-            for index, entry in enumerate(spec):
-                phrase = self._describe_nodes(entry)
-                if entry in spec[:index]:
-                    phrase = f"another {phrase.partition(' ')[2]}"
-                phrases.append(phrase)
-            return join_with_conjunction(phrases, "and")
-        if label := target.get_referenced_label(spec):
-            return f"the nodes of `{label}`"
-        service, keyword = target.split_service(spec)
-        if target.is_node_name(keyword):
-            return str(keyword)
+    def _describe_nodes(self, names: TargetNames) -> str:
+        phrases = []
+        for index, name in enumerate(names):
+            phrase = self._describe_name(name)
+            if name in names[:index]:
+                phrase = f"another {phrase.partition(' ')[2]}"
+            phrases.append(phrase)
+        return join_with_conjunction(phrases, "and")
+
+    def _describe_name(self, name: TargetName) -> str:
+        if name.kind is NameKind.REFERENCE:
+            return f"the nodes of `{name.word}`"
+        if name.kind in (NameKind.NODE, NameKind.UNKNOWN):
+            return name.word
+        service = name.service
+        keyword = name.word
         suffix = f" of {service}" if service else ""
         if keyword in self._keywords:
             return self._keywords[keyword] + suffix
@@ -279,19 +303,19 @@ def _describe_effect(options: FaultOptions, subject: str) -> str:
     return f"for {subject}: {summary}" if hasattr(options, "targets") else summary
 
 
-def _list_remarks(options: FaultOptions) -> list[str]:
+def _list_remarks(options: FaultOptions, targets: Sequence[Target]) -> list[str]:
     """Return sentences about the defaults and options of a fault that are easily overlooked."""
     if isinstance(options, membership.KillOptions):
         data = "an empty disk" if options.wipe or options.silent_wipe else "its data"
         return [f"Afterwards, each killed node restarts with {data}."]
     if isinstance(options, network.LinkFaultOptions) and not options.links:
-        return _describe_clients(options)
+        return _describe_clients(options, targets)
     return []
 
 
-def _describe_clients(options: network.LinkFaultOptions) -> list[str]:
+def _describe_clients(options: network.LinkFaultOptions, targets: Sequence[Target]) -> list[str]:
     """Say whether a network fault affects the clients, unless it names them."""
-    names = [name for _, name in target.names_with_paths(options.effective_targets())]
+    names = list(map(str, list_names(targets)))
     if options.clients and options.direction not in (UNSET, "both"):
         return ["The traffic of clients in that direction is affected too."]
     if CLIENTS in names and not options.clients:
@@ -299,10 +323,10 @@ def _describe_clients(options: network.LinkFaultOptions) -> list[str]:
     if isinstance(options, network.PartitionOptions):
         if options.clients:
             return ["Clients cannot reach the isolated nodes either."]
-        if options.groups and target.OTHERS not in names:
+        if options.groups and OTHERS not in names:
             return ["Clients, and nodes that are in no group, still reach every node."]
         return ["Clients still reach every node."]
-    if options.create_resolver().may_select_clients():
+    if options.create_resolver().may_select_clients(targets):
         return ["The traffic of clients is affected too, unless you set `clients: false`."]
     if options.groups:
         return ["The traffic of clients is not affected, unless you add `clients` to a group."]

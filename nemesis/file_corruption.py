@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from random import Random
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
@@ -24,8 +24,10 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
 )
 from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.contracts.targets import NameKind, Target, TargetName
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.target_resolution import resolve_nodes
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.base import get_action_nodes
 from weaklink.nemesis.disk import HEAL_DISK
@@ -144,19 +146,18 @@ def corrupt_file_fault(options: CorruptFileOptions) -> FaultDefinition:
     )
 
 
-def exceeds_minority(options: Mapping[str, Any], system: System) -> bool:
-    """Return whether one injection of a fault with these `options` must hit half of a service."""
+def exceeds_minority(targets: Sequence[Target], system: System) -> bool:
+    """Return whether one injection of a fault with these `targets` must hit half of a service."""
     up = frozenset(all_node_ids(system))
     view = ClusterView(system.nodes, system.managers, up, frozenset(), {}, services=system.services)
 
-    def replace_role(name: str) -> str:
-        keyword = target.split_service(name)[1]
-        is_count = keyword in ("all", "majority", "minority", "minority-third")
-        return name if is_count or target.is_node_name(name) else name.removesuffix(keyword) + "one"
+    def replace_role(name: TargetName) -> TargetName:
+        if name.kind in (NameKind.NODE, NameKind.COUNT):
+            return name
+        return TargetName(NameKind.COUNT, "one", name.service)
 
-    for alternative in target.list_alternatives(target.get_targets(options)):
-        group = [replace_role(name) for _, name in target.names_with_paths(alternative)]
-        nodes = target.resolve_nodes(group, view, Random(0))
+    for alternative in targets:
+        nodes = resolve_nodes(list(map(replace_role, alternative.names)), view, Random(0))
         if not all(view.is_minority(nodes, among_peers_of=node) for node in nodes):
             return True
     return False

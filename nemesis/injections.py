@@ -12,11 +12,19 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.targets import (
+    NameKind,
+    NodesByName,
+    Target,
+    TargetName,
+    TargetNames,
+    name_nodes,
+    parse_name,
+)
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.history.op import INFO, NEMESIS, NODE_REPORT_FS, Op
 from weaklink.harness.injection.triggers import ScheduleOptions, describe_event, get_trigger_name
-from weaklink.nemesis import target
 from weaklink.nemesis.options import FaultDefinition
 
 
@@ -26,19 +34,19 @@ class FaultInjections:
     Args:
         fault: The fault to inject.
         name: The name of this fault in the history.
-        targets: The plan's `targets` option. Each injection picks one of its alternatives.
+        targets: The targets, of which each injection picks one.
         rng: The source of randomness, for the targets and the times.
 
     Attributes:
         stop_op: The operation that heals the fault.
     """
 
-    def __init__(self, fault: FaultDefinition, name: str, targets: Any, rng: Random) -> None:
+    def __init__(
+        self, fault: FaultDefinition, name: str, targets: Sequence[Target], rng: Random
+    ) -> None:
         self.stop_op = _make_nemesis_op(fault.stop_f, {"package": name})
-        self._start_ops = (
-            _make_nemesis_op(fault.start_f, {"package": name, "targets": alternative})
-            for alternative in target.cycle_targets(targets, rng)
-        )
+        self._name = name
+        self._targets = cycle_targets(targets, rng)
         self._fault = fault
         self._rng = rng
         self._default_duration = (
@@ -50,20 +58,20 @@ class FaultInjections:
     ) -> Iterator[Any]:
         """Inject the fault at the time `at`, and then repeatedly if `every` is given."""
         inject = partial(self._inject, duration=duration or self._default_duration)
-        first_injection = inject(next(self._start_ops))
+        first_injection = inject(self._make_start_op(next(self._targets)))
         yield gen.until(at)
         yield from first_injection
         while every is not None:
             at += every
-            yield _RepeatedInjection(at, next(self._start_ops), inject)
+            yield _RepeatedInjection(at, self._make_start_op(next(self._targets)), inject)
 
     def at_random_times(self, interval: Nanos) -> Iterator[Any]:
         """Alternate between a gap and an injection, each of which lasts about `interval`."""
-        for start_op in self._start_ops:
+        for target in self._targets:
             gap = self._add_jitter(interval)
             duration = min(self._add_jitter(interval), self._default_duration)
             yield gen.sleep(gap)
-            yield from self._inject(start_op, duration)
+            yield from self._inject(self._make_start_op(target), duration)
 
     def on_trigger(
         self, triggers: Sequence[str], schedule: ScheduleOptions, duration: Nanos
@@ -77,37 +85,36 @@ class FaultInjections:
         def is_trigger(event: Op) -> bool:
             return get_trigger_name(event) in triggers and event.time >= not_before
 
-        def inject_after(start_op: Op, event: Op) -> Iterable[Any]:
+        def inject_after(target: Target, event: Op) -> Iterable[Any]:
             trigger = get_trigger_name(event)
             delay = schedule.trigger_delay or self._fault.get_minimum_delay(trigger)
-            return gen.sleep(delay), *self._inject(_bind_trigger(start_op, event), duration)
+            return gen.sleep(delay), *self._inject(self._make_triggered_op(target, event), duration)
 
-        for start_op in self._start_ops:
+        for target in self._targets:
             if schedule.interval:
                 yield gen.sleep(self._add_jitter(schedule.interval))
-            yield gen.when(is_trigger, partial(inject_after, start_op))
+            yield gen.when(is_trigger, partial(inject_after, target))
             if schedule.not_before is not UNSET:
                 return
 
     def after_fault(
-        self, triggers: Sequence[str], schedule: ScheduleOptions, nodes: target.NodesByLabel
+        self, triggers: Sequence[str], schedule: ScheduleOptions, nodes: NodesByName
     ) -> Iterator[Any]:
         """Inject the fault once, on the next of `triggers` if there are any.
 
         The fault that this one follows has just started or ended. `nodes` has its targets, and
         those of the faults before it.
         """
-        start_op = next(self._start_ops)
-        targets = target.bind_references(start_op.value["targets"], nodes)
+        target = _bind_references(next(self._targets), nodes)
         duration = schedule.duration or self._default_duration
 
         def inject_after(event: Op | None) -> Iterable[Any]:
             if event is None:
                 trigger = ""
-                op = _with_targets(start_op, target.bind_trigger_node(targets, "one"))
+                op = self._make_start_op(_bind_trigger_node(target, parse_name("one")))
             else:
                 trigger = get_trigger_name(event)
-                op = _bind_trigger(_with_targets(start_op, targets), event)
+                op = self._make_triggered_op(target, event)
             delay = schedule.trigger_delay or self._fault.get_minimum_delay(trigger)
             return gen.sleep(delay), *self._inject(op, duration)
 
@@ -118,6 +125,19 @@ class FaultInjections:
             yield _TriggerOrTimeout(triggers, timeout, inject_after)
         else:
             yield from inject_after(None)
+
+    def _make_start_op(self, target: Target, **details: Any) -> Op:
+        request = {"package": self._name, "targets": target.encode(), **details}
+        return _make_nemesis_op(self._fault.start_f, request)
+
+    def _make_triggered_op(self, target: Target, event: Op) -> Op:
+        """Return a start op that records `event`, and has its node in place of `trigger-node`."""
+        node = TargetName(NameKind.NODE, str(event.node))
+        return self._make_start_op(
+            _bind_trigger_node(target, node),
+            trigger=f"{node} {describe_event(event)}",
+            trigger_time=event.time,
+        )
 
     def _inject(self, start_op: Op, duration: Nanos) -> Iterable[Any]:
         """Return the steps of one injection. `duration` counts from the end of `start_op`."""
@@ -168,20 +188,29 @@ class _TriggerOrTimeout(Struct, frozen=True):
         return self
 
 
-def _with_targets(start_op: Op, targets: Any) -> Op:
-    return replace(start_op, value=start_op.value | {"targets": targets})
-
-
 def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
     return Op(-1, -1, NEMESIS, INFO, f, value)
 
 
-def _bind_trigger(start_op: Op, event: Op) -> Op:
-    """Record the triggering event in `start_op`, and replace `trigger-node` with its node."""
-    node = str(event.node)
-    fields = {
-        "targets": target.bind_trigger_node(start_op.value["targets"], node),
-        "trigger": f"{node} {describe_event(event)}",
-        "trigger_time": event.time,
-    }
-    return replace(start_op, value=start_op.value | fields)
+def cycle_targets(targets: Sequence[Target], rng: Random) -> Iterator[Target]:
+    """Yield the targets forever, reshuffling them on each pass.
+
+    Unlike independent sampling, this covers every alternative even in a short run.
+    """
+    while True:
+        yield from rng.sample(targets, len(targets))
+
+
+def _bind_trigger_node(target: Target, node: TargetName) -> Target:
+    return target.substitute(lambda name: [node if name.kind is NameKind.TRIGGER_NODE else name])
+
+
+def _bind_references(target: Target, nodes_by_label: NodesByName) -> Target:
+    """Replace each `nodes(LABEL)`, unless that fault affected no node."""
+
+    def bind(name: TargetName) -> TargetNames:
+        if name.kind is NameKind.REFERENCE and nodes_by_label.get(name.word):
+            return name_nodes(nodes_by_label[name.word])
+        return (name,)
+
+    return target.substitute(bind)

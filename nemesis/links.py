@@ -1,4 +1,4 @@
-"""Validate a `LinkSelector`, and resolve it to directed links, for network faults and triggers.
+"""Resolve a target to directed links, for network faults and triggers.
 
 The semantics are under "Selecting nodes and links" in docs/reference/faults.md. As in Jepsen, a
 *grudge* maps each node to the senders whose messages to it are affected.
@@ -6,29 +6,34 @@ The semantics are under "Selecting nodes and links" in docs/reference/faults.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import product
 from random import Random
-from typing import Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.grudges import Grudge, describe_grudge, find_two_sides, split_grudge
-from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    ROLE_TARGETS,
-    TRIGGER_NODE,
-    ClusterView,
-    DirectedLink,
+from weaklink.harness.contracts.nemesis import CLIENTS, ClusterView, DirectedLink, resolve_count
+from weaklink.harness.contracts.targets import (
+    GroupsTarget,
+    GrudgeTarget,
+    NameKind,
+    NodeSetTarget,
+    PairsTarget,
+    ShapeTarget,
+    Target,
+    TargetName,
+    list_names,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.link_selector import LinkDirection, LinkSelector
-from weaklink.nemesis import target
-
-PARTITION_SHAPES = ("majorities-ring", "bridge", "one-way")
+from weaklink.harness.injection.link_selector import LinkDirection
+from weaklink.harness.injection.target_resolution import (
+    explain_no_match,
+    list_candidates,
+    resolve_groups,
+    resolve_nodes,
+)
 
 
 class SelectedLinks(Struct, frozen=True):
@@ -50,133 +55,93 @@ class SelectedLinks(Struct, frozen=True):
 
 
 class LinkResolver(Struct, frozen=True):
-    """Finds the links that a selector stands for, given the current state of the cluster.
+    """Finds the links that a target stands for, given the current state of the cluster.
 
     Attributes:
-        selector: The keys that the plan has set.
+        direction: The plan's `direction`.
+        clients: The plan's `clients`.
         isolates_targets: Whether the targets form one side of a partition. The links among them
             are then not selected, and by default neither are those of the clients.
         target_direction: The default `direction` for targets that are nodes.
     """
 
-    selector: LinkSelector
+    direction: LinkDirection | UnsetType
+    clients: bool | UnsetType
     isolates_targets: bool = False
     target_direction: LinkDirection = "both"
 
-    def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error for each invalid or conflicting key of the selector."""
-        selector = self.selector
-        has_targets = selector.targets is not UNSET
-        if selector.links is not UNSET:
-            if has_targets or selector.clients is not UNSET:
-                message = "cannot be combined with `targets` or `clients`"
-                yield OptionError(("links",), message, OptionCode.CONFLICT)
-            yield from _find_pair_errors(selector.links)
-        if selector.groups is not UNSET:
-            yield from target.find_group_errors(selector.groups)
-            if has_targets or selector.links is not UNSET:
-                message = "cannot be combined with `targets` or `links`"
-                yield OptionError((target.GROUPS,), message, OptionCode.CONFLICT)
-            elif selector.clients not in (UNSET, self._names_clients()):
-                message = "the groups say where the clients are, as in [[n1, n2, clients], [n3]]"
-                yield OptionError(("clients",), message, OptionCode.CONFLICT)
-        if has_targets:
-            yield from target.find_errors(selector.targets, PARTITION_SHAPES)
-            if self._is_directed and any(map(is_shape, target.list_alternatives(selector.targets))):
-                message = "a shape or a mapping has its own directions: use `groups` or `links`"
-                yield OptionError(("direction",), message, OptionCode.CONFLICT)
+    def may_select_clients(self, targets: Sequence[Target]) -> bool:
+        """Return whether any of `targets` may select a link of the clients."""
+        return bool(list_names(targets, NameKind.CLIENTS)) or any(map(self._adds_clients, targets))
 
-    def may_select_clients(self) -> bool:
-        """Return whether any injection may affect a link of the clients."""
-        if self._names_clients():
-            return True
-        if self.selector.groups or self.selector.links:
-            return False
-        alternatives = target.list_alternatives(self.selector.targets or "one")
-        return any(map(self._adds_clients, alternatives))
+    def has_other_side(self, target: Target, view: ClusterView) -> bool:
+        """Return False if `target` splits the nodes into sides, but `view` has too few for that.
 
-    def has_other_side(
-        self, spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]
-    ) -> bool:
-        """Return False if `spec` splits the nodes into sides, but there are too few for that.
-
-        All nodes are assumed to be up, and a role such as `leader` is assumed to select one node.
+        A name whose nodes are known only at the injection, such as `leader`, counts as one node.
         """
-        all_nodes = frozenset((*nodes, *managers))
-        if target.has_form(spec, target.GROUPS):
-            names = [name for _, name in target.names_with_paths(spec) if name != CLIENTS]
-            return sum(len(nodes) if name == "all" else 1 for name in names) <= len(all_nodes)
-        if self.selector.links or not (self.isolates_targets or is_shape(spec)):
-            return True
-        if target.is_symbolic_group(spec):
-            return self._adds_clients(spec) or ("all" not in spec and len(spec) < len(all_nodes))
-        if spec in (*ROLE_TARGETS, "primaries", TRIGGER_NODE) or target.get_referenced_label(spec):
-            spec = "one"
-        view = ClusterView(tuple(nodes), tuple(managers), all_nodes, frozenset(), {})
-        return bool(self.resolve(spec, view, Random(0)).links)
+        node_count = len(view.nodes) + len(view.managers)
+        words = [str(name) for name in target.names if name.kind is not NameKind.CLIENTS]
+        match target:
+            case GroupsTarget():
+                return sum(len(view.nodes) if word == "all" else 1 for word in words) <= node_count
+            case PairsTarget():
+                return True
+            case NodeSetTarget() if self._adds_clients(target) or not self.isolates_targets:
+                return True
+            case NodeSetTarget([TargetName(NameKind.COUNT, keyword)]):
+                return resolve_count(keyword, len(view.nodes)) < node_count
+            case NodeSetTarget():
+                return "all" not in words and len(words) < node_count
+        return bool(self.resolve(target, view, Random(0)).links)
 
-    def resolve(self, spec: Any, view: ClusterView, rng: Random) -> SelectedLinks:
+    def resolve(self, target: Target, view: ClusterView, rng: Random) -> SelectedLinks:
         """Return the links of one injection. There are none if, for example, a role has no node.
 
         Args:
-            spec: One alternative of the selector's `targets`, or `{"groups": ...}`, with
-                `trigger-node` replaced. It is ignored if the selector has `links`.
+            target: The target of the injection, with `trigger-node` replaced.
             view: The current state of the cluster.
             rng: Chooses the nodes for counts and shapes, and among the holders of a role.
         """
-        if self.selector.links:
-            return self._resolve_pairs(self.selector.links, view, rng)
-        if target.has_form(spec, target.GROUPS):
-            return self._resolve_groups(target.list_groups(spec), view, rng)
-        if is_shape(spec):
-            grudge, nodes = _build_shape(spec, view, rng)
-        elif self.isolates_targets:
-            grudge, nodes = self._isolate(spec, view, rng)
-        else:
-            return self._resolve_incident_links(spec, view, rng)
+        match target:
+            case PairsTarget():
+                return self._resolve_pairs(target, view, rng)
+            case GroupsTarget():
+                return self._resolve_groups(target, view, rng)
+            case ShapeTarget() | GrudgeTarget():
+                grudge, nodes = _build_shape(target, view, rng)
+            case NodeSetTarget() if self.isolates_targets:
+                grudge, nodes = self._isolate(target, view, rng)
+            case _:
+                return self._resolve_incident_links(target, view, rng)
         selected = self._select_grudge(grudge, nodes, view)
-        return self._add_clients(selected) if nodes and self._adds_clients(spec) else selected
-
-    def explain_no_links(self, spec: Any, view: ClusterView) -> str:
-        """Return why `resolve` has found no links for `spec`."""
-        if self.selector.links:
-            return target.explain_no_match(_list_ends(self.selector.links))
-        has_groups = target.is_symbolic_group(spec) or target.has_form(spec, target.GROUPS)
-        if spec in (*ROLE_TARGETS, "primaries") or has_groups or target.get_referenced_label(spec):
-            return target.explain_no_match(spec)
-        if len(view.nodes) == 1:
-            return f"1 node is too few for {spec}"
-        return f"{len(view.nodes)} nodes are too few for {spec}"
+        return self._add_clients(selected) if nodes and self._adds_clients(target) else selected
 
     @property
     def _direction(self) -> LinkDirection:
-        return self.selector.direction or "both"
+        return self.direction or "both"
 
     @property
     def _is_directed(self) -> bool:
         return self._direction != "both"
 
-    def _names_clients(self) -> bool:
-        written = [self.selector.targets, self.selector.groups, self.selector.links]
-        return any(name == CLIENTS for _, name in target.names_with_paths(written))
+    def _adds_clients(self, target: Target) -> bool:
+        if self.clients is UNSET:
+            return isinstance(target, NodeSetTarget) and not self.isolates_targets
+        return self.clients
 
-    def _adds_clients(self, spec: Any) -> bool:
-        if self.selector.clients is UNSET:
-            return not (self.isolates_targets or is_shape(spec))
-        return self.selector.clients
+    def _resolve_pairs(self, target: PairsTarget, view: ClusterView, rng: Random) -> SelectedLinks:
+        """Resolve `links`. A role stands for the same node in all pairs.
 
-    def _resolve_pairs(
-        self, pairs: Sequence[tuple[str, str]], view: ClusterView, rng: Random
-    ) -> SelectedLinks:
-        """Resolve `links`. A role stands for the same node in all pairs."""
-        names = _list_ends(pairs)
-        roles = [name for name in names if name in ROLE_TARGETS]
-        named_nodes = [name for name in names if target.is_node_name(name)]
-        groups = target.resolve_groups([named_nodes, *([role] for role in roles)], view, rng)
-        if not groups:
-            return SelectedLinks()
-        node_of = {role: nodes[0] for role, nodes in zip(roles, groups[1:], strict=True)}
-        ends = [(node_of.get(near, near), node_of.get(far, far)) for near, far in pairs]
+        If possible, that node is not at the other end of one of the role's own pairs.
+        """
+        node_of = {name: name.word for name in target.names if name.kind is not NameKind.ROLE}
+        for role in dict.fromkeys(list_names([target], NameKind.ROLE)):
+            holders = list_candidates(role, view)
+            if not holders:
+                return SelectedLinks()
+            peers = {node_of.get(end) for pair in target.pairs if role in pair for end in pair}
+            node_of[role] = rng.choice([node for node in holders if node not in peers] or holders)
+        ends = [(node_of[near], node_of[far]) for near, far in target.pairs]
         links = _orient(ends, self._direction)
         if self._is_directed:
             return SelectedLinks(links, describe_directed_links(links))
@@ -184,9 +149,9 @@ class LinkResolver(Struct, frozen=True):
         return SelectedLinks(links, ", ".join(labels))
 
     def _resolve_groups(
-        self, entries: Sequence[Sequence[str]], view: ClusterView, rng: Random
+        self, target: GroupsTarget, view: ClusterView, rng: Random
     ) -> SelectedLinks:
-        groups = target.resolve_groups(entries, view, rng)
+        groups = resolve_groups(target.groups, view, rng)
         if not groups or not all(groups):
             return SelectedLinks()
         if self._is_directed:  # The links among the later groups are not selected.
@@ -210,27 +175,34 @@ class LinkResolver(Struct, frozen=True):
         nodes = tuple(sorted(grouped - {*largest, CLIENTS}))
         return SelectedLinks(links, description, nodes, groups=groups)
 
-    def _resolve_incident_links(self, spec: Any, view: ClusterView, rng: Random) -> SelectedLinks:
+    def _resolve_incident_links(
+        self, target: NodeSetTarget, view: ClusterView, rng: Random
+    ) -> SelectedLinks:
         """Select all links of the targets, including those among them."""
-        nodes = target.resolve_nodes(spec, view, rng)
+        nodes = resolve_nodes(target.names, view, rng)
         peers = [*view.nodes, *view.managers]
-        if self._adds_clients(spec):
+        if self._adds_clients(target):
             peers.append(CLIENTS)
-        links = _orient(product(nodes, peers), self.selector.direction or self.target_direction)
+        links = _orient(product(nodes, peers), self.direction or self.target_direction)
         description = " ".join(nodes)
         if self._is_directed:
             description += f" ({self._direction})"
         return SelectedLinks(links, description, nodes)
 
     def _isolate(
-        self, spec: Any, view: ClusterView, rng: Random
+        self, target: NodeSetTarget, view: ClusterView, rng: Random
     ) -> tuple[Grudge, tuple[NodeId, ...]]:
         """Return the grudge that separates the targets from the other nodes, and the targets."""
-        if spec == "majority" and not self._is_directed:
-            spec = "minority"  # The same partition, named after its other side.
-        nodes = target.resolve_nodes(spec, view, rng)
+        match target.names:
+            case [TargetName(NameKind.COUNT, "majority")] if not self._is_directed:
+                # Draw the smaller side, so that a seed gives the same split as for `minority`.
+                spared = rng.sample(view.nodes, (len(view.nodes) - 1) // 2)
+                nodes = tuple(sorted(node for node in view.nodes if node not in spared))
+            case names:
+                nodes = resolve_nodes(names, view, rng)
         all_nodes = (*view.nodes, *view.managers)
-        if spec == "primaries":  # These are also separated from each other.
+        if all(name.kind is NameKind.PRIMARIES for name in target.names):
+            # These are also separated from each other.
             links = sorted(_orient(product(nodes, all_nodes), self._direction))
         else:
             others = [node for node in all_nodes if node not in nodes]
@@ -265,11 +237,21 @@ class LinkResolver(Struct, frozen=True):
         return replace(selected, links=links, description=description)
 
 
-def is_shape(spec: Any) -> bool:
-    """Return whether a target describes links rather than nodes, as `bridge` and a grudge do."""
-    if isinstance(spec, dict):
-        return target.GROUPS not in spec
-    return target.split_service(spec)[1] in PARTITION_SHAPES
+def explain_no_links(target: Target, view: ClusterView) -> str:
+    """Return why `LinkResolver.resolve` has found no links for `target`."""
+    match target:
+        case GroupsTarget():
+            return "there are too few nodes for its groups now"
+        case PairsTarget():
+            vacant = [name for name in target.names if not list_candidates(name, view)]
+            if vacant:
+                return explain_no_match(vacant[:1])
+            return f"both ends of {target.encode()} are the same node now"
+        case NodeSetTarget(names) if len(names) > 1 or not list_candidates(names[0], view):
+            return explain_no_match(names)
+    if len(view.nodes) == 1:
+        return f"1 node is too few for {target.encode()}"
+    return f"{len(view.nodes)} nodes are too few for {target.encode()}"
 
 
 def describe_directed_links(links: Iterable[DirectedLink]) -> str:
@@ -296,36 +278,23 @@ def _list_links(grudge: Grudge) -> tuple[DirectedLink, ...]:
     return tuple((sender, node) for node in sorted(grudge) for sender in grudge[node])
 
 
-def _list_ends(pairs: Sequence[tuple[str, str]]) -> list[str]:
-    return list(dict.fromkeys(end for pair in pairs for end in pair))
-
-
-def _find_pair_errors(pairs: Sequence[tuple[str, str]]) -> Iterator[OptionError]:
-    words = (CLIENTS, *ROLE_TARGETS)
-    for first, second in pairs:
-        unknown = [end for end in (first, second) if not (target.is_node_name(end) or end in words)]
-        if unknown:
-            message = f"expected two nodes such as [n1, n2], got [{first}, {second}]"
-            if suggestion := find_suggestion(unknown[0], words):
-                message += f"; {suggestion.question}"
-            else:
-                message += ". An end may also be `clients`, or a role such as `leader`"
-            yield OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
-        elif first == second:
-            yield OptionError(("links",), f"{first} has no link to itself")
-
-
 # Grudges. The shapes are those of `jepsen.nemesis`. Unless they are targeted, managers join the
 # larger side of a split, and keep all their links in a ring or a bridge.
 
 
-def _build_shape(spec: Any, view: ClusterView, rng: Random) -> tuple[Grudge, tuple[NodeId, ...]]:
+def _build_shape(
+    target: ShapeTarget | GrudgeTarget, view: ClusterView, rng: Random
+) -> tuple[Grudge, tuple[NodeId, ...]]:
     """Return the grudge of a shape, and its targets. A ring and a bridge have no targets."""
-    if isinstance(spec, dict):
-        return {node: tuple(senders) for node, senders in spec.items()}, tuple(sorted(spec))
-    if spec == "majorities-ring":
+    if isinstance(target, GrudgeTarget):
+        grudge = {
+            node.word: tuple(sender.word for sender in senders)
+            for node, senders in target.senders.items()
+        }
+        return grudge, tuple(sorted(grudge))
+    if target.name.word == "majorities-ring":
         return majorities_ring_grudge(view.nodes, rng), ()
-    if spec == "bridge":
+    if target.name.word == "bridge":
         return bridge_grudge(view.nodes, rng), ()
     node = rng.choice(view.nodes)
     others = [other for other in (*view.nodes, *view.managers) if other != node]

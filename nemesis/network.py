@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Any, ClassVar
 
 from msgspec import UNSET, UnsetType
 
@@ -22,16 +22,21 @@ from weaklink.harness.contracts.nemesis import (
     HealLinks,
     ShapeLinks,
 )
+from weaklink.harness.contracts.targets import PairsTarget, Target, decode_target
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.link_selector import (
     LinkDirection,
     LinkTargets,
     NodeGroups,
     NodePairs,
-    extract_selector,
 )
-from weaklink.nemesis import fault_report, target
-from weaklink.nemesis.links import LinkResolver, SelectedLinks, describe_directed_links
+from weaklink.nemesis import fault_report
+from weaklink.nemesis.links import (
+    LinkResolver,
+    SelectedLinks,
+    describe_directed_links,
+    explain_no_links,
+)
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 
@@ -44,6 +49,7 @@ class LinkNemesis:
     def __init__(self, resolver: LinkResolver) -> None:
         self.resolver = resolver
         self._is_active = False
+        self._target: Target | None = None
         self._selected = SelectedLinks()
         self._skip_reason = ""
 
@@ -55,10 +61,10 @@ class LinkNemesis:
         if self._is_active:
             self._skip_reason = f"the previous {self.kind} fault is still active"
             return []
-        spec = op.value.get("targets")
-        self._selected = self.resolver.resolve(spec, view, rng)
+        self._target = decode_target(op.value)
+        self._selected = self.resolver.resolve(self._target, view, rng)
         if not self._selected.links:
-            self._skip_reason = self.resolver.explain_no_links(spec, view)
+            self._skip_reason = explain_no_links(self._target, view)
             return []
         return [self._make_action(tag, self._selected.links)]
 
@@ -138,7 +144,7 @@ class PacketNemesis(LinkNemesis):
 
     def _describe(self, selected: SelectedLinks) -> str:
         scope = selected.description
-        if self.resolver.selector.links:  # Show that a round trip has the effects twice.
+        if isinstance(self._target, PairsTarget):  # Show that a round trip has the effects twice.
             scope = describe_directed_links(selected.links)
         return f"{scope}: {describe_effects(self._effects)}"
 
@@ -180,6 +186,8 @@ class LinkFaultOptions(FaultOptions):
             default is true, except for `partition`, shapes and mappings.
     """
 
+    SELECTS_LINKS: ClassVar[bool] = True
+
     # These are the fields of `LinkSelector`. A struct cannot inherit fields from two classes.
     targets: LinkTargets | UnsetType = UNSET
     groups: NodeGroups | UnsetType = UNSET
@@ -189,23 +197,7 @@ class LinkFaultOptions(FaultOptions):
 
     def create_resolver(self) -> LinkResolver:
         """Return the resolver of the links that this fault affects."""
-        return LinkResolver(extract_selector(self))
-
-    def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error for each invalid or conflicting option."""
-        yield from super().find_errors()
-        yield from self.create_resolver().find_errors()
-
-    def effective_targets(self) -> Any:
-        """Return what the fault targets: its `groups`, its `links` as text, or its `targets`.
-
-        If none is set, the target is the node that fired the trigger, or one random node.
-        """
-        if self.groups is not UNSET:
-            return {target.GROUPS: self.groups}
-        if self.links is not UNSET:
-            return ", ".join(f"{first} - {second}" for first, second in self.links)
-        return super().effective_targets() if self.targets is UNSET else self.targets
+        return LinkResolver(self.direction, self.clients)
 
 
 class PartitionOptions(LinkFaultOptions):
@@ -213,7 +205,7 @@ class PartitionOptions(LinkFaultOptions):
 
     def create_resolver(self) -> LinkResolver:
         """Return a resolver that cuts the targets off together."""
-        return LinkResolver(extract_selector(self), isolates_targets=True)
+        return LinkResolver(self.direction, self.clients, isolates_targets=True)
 
 
 def partition_fault(options: PartitionOptions) -> FaultDefinition:

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Literal
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, ClassVar, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.options import OptionError
-from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
+from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
-from weaklink.nemesis import target
 
 _Alternative = str | list[str] | dict[Literal["together"], list[str]]
 NodeTargets = str | list[_Alternative] | dict[Literal["one_of", "together"], list[_Alternative]]
@@ -87,12 +85,7 @@ class FaultDefinition(Struct, frozen=True):
 class FaultOptions(ScheduleOptions):
     """The base class of the options of every built-in fault."""
 
-    def effective_targets(self) -> Any:
-        """Return the fault's default target: the node that fired its trigger, or one random node.
-
-        Subclasses return their `targets` option instead, if it is set.
-        """
-        return "one" if self.trigger is UNSET else TRIGGER_NODE
+    SELECTS_LINKS: ClassVar[bool] = False  # Whether it has the keys of a `LinkSelector`.
 
     def describe(self) -> str:
         """Return a sentence for `validate --explain`, or "" to derive one from the schedule."""
@@ -114,16 +107,3 @@ class TargetedOptions(FaultOptions):
     """
 
     targets: NodeTargets | UnsetType = UNSET
-
-    def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error for each invalid option of the fault, including `targets`."""
-        yield from super().find_errors()
-        yield from target.find_errors(self.effective_targets())
-
-    def effective_targets(self) -> Any:
-        """Return which nodes the fault should hit: the `targets` option, or a default.
-
-        If a node's event triggers the fault, the default is that node. Otherwise the default is one
-        random node.
-        """
-        return super().effective_targets() if self.targets is UNSET else self.targets

@@ -15,24 +15,27 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.options import OptionCode, OptionError, convert_options, options_type
-from weaklink.harness.contracts.nemesis import (
-    TRIGGER_NODE,
-    Nemesis,
-    RunAdminOp,
-    StartNode,
-    TriggerFilter,
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    collect_errors,
+    convert_options,
+    options_type,
+    raise_errors,
 )
+from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis, RunAdminOp, StartNode
+from weaklink.harness.contracts.targets import NameKind, NodesByName, Target, list_names
 from weaklink.harness.generator.threads import AnyGenerator, PackageThread
 from weaklink.harness.generator.timing import TimeLimit
+from weaklink.harness.injection.link_selector import SELECTOR_KEYS
 from weaklink.harness.injection.triggers import ScheduleOptions
-from weaklink.nemesis import target
 from weaklink.nemesis.chains import FaultChains, FaultLabel, WaitingFault
 from weaklink.nemesis.composite import CompositeNemesis
 from weaklink.nemesis.final_heals import FinalHeals
 from weaklink.nemesis.injections import FaultInjections
 from weaklink.nemesis.options import FaultConflicts, FaultDefinition, FaultNeeds, FaultOptions
-from weaklink.nemesis.trigger_selection import build_triggers
+from weaklink.nemesis.target_validation import ANY_NODES, TargetScope, read_targets
+from weaklink.nemesis.trigger_selection import SelectiveTrigger, build_triggers
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -48,6 +51,7 @@ class NemesisPackage(Struct, frozen=True):
         needs: What the fault requires of the driver and the checkers.
         trigger_filters: The filters that the driver must apply to the events of its triggers.
         label: How the faults that follow this one refer to it.
+        targets: The targets, of which each injection picks one.
     """
 
     name: str
@@ -56,8 +60,9 @@ class NemesisPackage(Struct, frozen=True):
     final_generator: Any
     conflicts: FaultConflicts = FaultConflicts()
     needs: FaultNeeds = FaultNeeds()
-    trigger_filters: Sequence[TriggerFilter] = ()
+    trigger_filters: Sequence[SelectiveTrigger] = ()
     label: FaultLabel | None = None
+    targets: Sequence[Target] = ()
 
 
 def build_package(
@@ -66,6 +71,7 @@ def build_package(
     rng: Random,
     interval: Nanos,
     name: str,
+    scope: TargetScope = ANY_NODES,
 ) -> NemesisPackage:
     """Build and schedule a built-in fault.
 
@@ -75,6 +81,7 @@ def build_package(
         rng: The source of the schedule's randomness.
         interval: The plan's `nemesis_interval`.
         name: The name of this fault in the history.
+        scope: The services and nodes that the fault and its triggers may name.
 
     Raises:
         OptionErrors: If options are invalid.
@@ -82,39 +89,48 @@ def build_package(
     """
     options_class = options_type(factory)
     assert options_class is not None and issubclass(options_class, FaultOptions)
-    options = convert_options(options_class, entry)
-    schedule = options.effective_schedule()
-    targets = options.effective_targets()
-    return schedule_fault(factory(options), schedule, targets, rng, interval, name)
+    errors: list[OptionError] = []
+    with collect_errors(errors):
+        options = convert_options(options_class, entry)
+        schedule = options.effective_schedule()
+        if schedule.trigger is not UNSET:  # A fault's own trigger also changes the default target.
+            entry = {**entry, "trigger": schedule.trigger}
+    if not any(error.path and error.path[0] in SELECTOR_KEYS for error in errors):
+        with collect_errors(errors):
+            targets = read_targets(entry, scope, selects_links=options_class.SELECTS_LINKS)
+    raise_errors(errors)
+    return schedule_fault(factory(options), schedule, targets, rng, interval, name, scope)
 
 
 def schedule_fault(
     fault: FaultDefinition,
     schedule: ScheduleOptions,
-    targets: Any,
+    targets: Sequence[Target],
     rng: Random,
     interval: Nanos,
     name: str,
+    scope: TargetScope = ANY_NODES,
 ) -> NemesisPackage:
     """Combine `fault` with a generator that starts and stops it according to `schedule`.
 
     Args:
         fault: The fault to inject.
         schedule: When to inject the fault, and for how long.
-        targets: The plan's `targets` option. Each injection picks one of its alternatives.
+        targets: The targets, of which each injection picks one.
         rng: The source of the schedule's randomness.
         interval: The mean time between injections, unless `schedule` sets one.
         name: The name of this fault in the history.
+        scope: The services and nodes that the fault and its triggers may name.
 
     Raises:
         OptionErrors: If the schedule lacks an option for this fault, or a trigger is invalid.
     """
-    if schedule.trigger is UNSET and target.has_trigger_node(targets):
+    if schedule.trigger is UNSET and list_names(targets, NameKind.TRIGGER_NODE):
         raise OptionError(
             ("targets",), f"{TRIGGER_NODE} requires a `trigger`", OptionCode.MISSING_KEY
         )
 
-    triggers, trigger_filters = build_triggers(schedule, name)
+    triggers, trigger_filters = build_triggers(schedule, name, scope)
     injections = FaultInjections(fault, name, targets, rng)
 
     def to_thread(steps: Iterator[Any]) -> gen.Generator:
@@ -125,7 +141,7 @@ def schedule_fault(
             inner = gen.concat(limited, injections.stop_op)
         return PackageThread(inner, name)
 
-    def follow(nodes: target.NodesByLabel) -> gen.Generator:
+    def follow(nodes: NodesByName) -> gen.Generator:
         return to_thread(injections.after_fault(triggers, schedule, nodes))
 
     # A fault starts after another fault, after an event, at fixed times, or at random times.
@@ -154,6 +170,7 @@ def schedule_fault(
         needs=fault.needs,
         trigger_filters=trigger_filters,
         label=FaultLabel(schedule.label, fault.stop_f) if schedule.label else None,
+        targets=targets,
     )
 
 

@@ -6,17 +6,35 @@ holders. Apart from that, `LinkResolver` gives the keys the same meaning in both
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from itertools import product
+from collections.abc import Iterator, Mapping, Sequence
 from random import Random
+from typing import Any
 
 from msgspec import UNSET, Struct
-from msgspec.structs import replace
 
-from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.contracts.nemesis import CLIENTS, ROLE_TARGETS, ClusterView, DirectedLink
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionPath,
+    collect_errors,
+    raise_errors,
+)
+from weaklink.harness.contracts.nemesis import CLIENTS, ClusterView
+from weaklink.harness.contracts.targets import (
+    TARGET_KEYS,
+    GroupsTarget,
+    GrudgeTarget,
+    NameKind,
+    PairsTarget,
+    ShapeTarget,
+    Target,
+    TargetName,
+    TargetNames,
+    list_names,
+    name_nodes,
+)
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.link_selector import LinkSelector
+from weaklink.harness.injection.target_resolution import list_candidates
 from weaklink.harness.injection.triggers import (
     RECEIVES,
     SENDS,
@@ -24,113 +42,114 @@ from weaklink.harness.injection.triggers import (
     normalize_trigger,
     trigger_verb,
 )
-from weaklink.nemesis import target
-from weaklink.nemesis.links import LinkResolver, is_shape
+from weaklink.nemesis.links import LinkResolver
+from weaklink.nemesis.target_validation import TargetScope, read_targets
 
-_DEFINITE_KEYWORDS = (*ROLE_TARGETS, "all", "primaries", target.OTHERS, CLIENTS)
+_DEFINITE_KINDS = (
+    NameKind.NODE,
+    NameKind.ROLE,
+    NameKind.PRIMARIES,
+    NameKind.OTHERS,
+    NameKind.CLIENTS,
+)
 
 
 class SelectiveTrigger(Struct, frozen=True):
-    """The `TriggerFilter` of a trigger that has `targets`, `groups` or `links`."""
+    """The `TriggerFilter` of a trigger that has keys of a `LinkSelector`.
+
+    Attributes:
+        path: The trigger's location in the options of its fault.
+        targets: Where the event must occur. If there are none, it may occur at any node.
+    """
 
     event: str
     name: str
-    selector: LinkSelector
+    path: OptionPath
+    targets: Sequence[Target]
+    resolver: LinkResolver
 
     def matches(self, node: NodeId, peer: NodeId, view: ClusterView) -> bool:
         """Return whether the event at `node`, or its message to or from `peer`, is selected."""
-        selector = self.selector
-        if selector.groups or selector.links:
-            link = (node, peer) if trigger_verb(self.event) == SENDS else (peer, node)
-            return link in self._select_links(view)
-        if peer == CLIENTS and selector.clients is False:
+        match self.targets:
+            case [GroupsTarget() | PairsTarget() as target]:
+                link = (node, peer) if trigger_verb(self.event) == SENDS else (peer, node)
+                # With the roles replaced, the result does not depend on the random stream.
+                selected = self.resolver.resolve(_expand_roles(target, view), view, Random(0))
+                return link in selected.links
+        if peer == CLIENTS and self.resolver.clients is False:
             return False
-        names = [name for _, name in target.names_with_paths(selector.targets)]
-        return not names or any(node in target.list_candidates(name, view) for name in names)
-
-    def _select_links(self, view: ClusterView) -> Sequence[DirectedLink]:
-        selector = self.selector
-        spec = None
-        if selector.links:
-            pairs: list[tuple[str, str]] = []
-            for near, far in selector.links:
-                pairs += product(
-                    target.list_candidates(near, view), target.list_candidates(far, view)
-                )
-            if not pairs:
-                return ()
-            selector = replace(selector, links=pairs)
-        else:
-            groups = target.list_groups({target.GROUPS: selector.groups})
-            spec = {target.GROUPS: _expand_roles(groups, view)}
-        # With the roles replaced, the result does not depend on the random stream.
-        return LinkResolver(selector).resolve(spec, view, Random(0)).links
+        names = list_names(self.targets)
+        return not names or any(node in list_candidates(name, view) for name in names)
 
 
-def _expand_roles(groups: Sequence[Sequence[str]], view: ClusterView) -> list[list[str]]:
-    """Replace each role with its holders, except those that are named or in an earlier group."""
-    taken = {name for group in groups for name in group}
-    expanded = []
-    for group in groups:
-        names = []
-        for name in group:
-            if target.split_service(name)[1] in ROLE_TARGETS:
-                names += [node for node in target.list_candidates(name, view) if node not in taken]
-            else:
-                names.append(name)
-        taken.update(names)
-        expanded.append(names)
-    return expanded
+def _expand_roles(target: GroupsTarget | PairsTarget, view: ClusterView) -> Target:
+    """Replace each role with its holders. In groups, skip those that another name has selected."""
+    taken = {name.word for name in list_names([target], NameKind.NODE)}
+
+    def expand(name: TargetName) -> TargetNames:
+        if name.kind is not NameKind.ROLE:
+            return (name,)
+        holders = list_candidates(name, view)
+        if isinstance(target, GroupsTarget):
+            holders = [node for node in holders if node not in taken]
+            taken.update(holders)
+        return name_nodes(holders)
+
+    return target.substitute(expand)
 
 
 def build_triggers(
-    schedule: ScheduleOptions, package: str
+    schedule: ScheduleOptions, package: str, scope: TargetScope
 ) -> tuple[list[str], list[SelectiveTrigger]]:
     """Return the names of the observations that start a fault, and the filters that produce them.
 
     Args:
         schedule: The fault's schedule.
         package: The name of the fault in the history.
+        scope: The services and nodes that a trigger may name.
 
     Raises:
         OptionErrors: If the selection of a trigger is invalid.
     """
     names = []
     filters = []
-    errors = []
-    for index, (path, text, selector) in enumerate(schedule.written_triggers()):
+    errors: list[OptionError] = []
+    for index, (path, text, selection) in enumerate(schedule.written_triggers()):
         event = normalize_trigger(text)
-        if selector == LinkSelector():
+        if not selection:
             names.append(event)
             continue
-        found = list(LinkResolver(selector).find_errors()) or _find_errors(event, selector)
-        errors += [
-            OptionError((*path[:-1], *error.path), error.message, error.code) for error in found
-        ]
+        targets: Sequence[Target] = ()
+        with collect_errors(errors, *path[:-1]):
+            if selection.keys() & TARGET_KEYS:
+                targets = read_targets(selection, scope, selects_links=True)
+            raise_errors(_find_errors(event, selection, targets))
         name = f"{event} (trigger {index} of {package})"
         names.append(name)
-        filters.append(SelectiveTrigger(event, name, selector))
+        resolver = LinkResolver(selection.get("direction", UNSET), selection.get("clients", UNSET))
+        filters.append(SelectiveTrigger(event, name, path[:-1], targets, resolver))
     raise_errors(errors)
     return names, filters
 
 
-def _find_errors(event: str, selector: LinkSelector) -> Iterator[OptionError]:
+def _find_errors(
+    event: str, selection: Mapping[str, Any], targets: Sequence[Target]
+) -> Iterator[OptionError]:
     """Yield an error for each part of a selection that is valid only for a fault."""
     if trigger_verb(event) not in (SENDS, RECEIVES):
         for key in ("groups", "links", "direction", "clients"):
-            if getattr(selector, key) is not UNSET:
+            if key in selection:
                 message = "applies only to `sends` and `receives`: select nodes with `targets`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
-    elif selector.direction and not (selector.groups or selector.links):
+    elif "direction" in selection and not selection.keys() & {"groups", "links"}:
         message = "requires `groups` or `links`: for `targets`, choose `sends` or `receives`"
         yield OptionError(("direction",), message, OptionCode.CONFLICT)
 
-    if any(map(is_shape, target.list_alternatives(selector.targets))):
+    if any(isinstance(target, ShapeTarget | GrudgeTarget) for target in targets):
         yield OptionError(("targets",), "a trigger has no shape or mapping: use `links` instead")
         return
-    for key in ("targets", "groups"):
-        for path, name in target.names_with_paths(getattr(selector, key), (key,)):
-            keyword = target.split_service(name)[1]
-            if not target.is_node_name(keyword) and keyword not in _DEFINITE_KEYWORDS:
-                message = f"`{name}` is chosen at the injection: name a node, a role or a service"
-                yield OptionError(path, message)
+    for name in list_names(targets):
+        is_all = name.kind is NameKind.COUNT and name.word == "all"
+        if name.kind not in _DEFINITE_KINDS and not is_all:
+            message = f"`{name}` is chosen at the injection: name a node, a role or a service"
+            yield OptionError(name.path, message)

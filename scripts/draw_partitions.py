@@ -14,6 +14,7 @@ from typing import Any
 
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.nemesis import ClusterView, DirectedLink, DropLinks
+from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.op import NEMESIS, invoke
 from weaklink.nemesis.network import PartitionOptions, partition_fault
 
@@ -54,7 +55,7 @@ def find_cut_links(entry: dict[str, Any]) -> set[DirectedLink]:
     """Return the `(sender, receiver)` links that a partition with the options `entry` cuts."""
     options = convert_options(PartitionOptions, entry)
     view = ClusterView(NODES, managers=(), up=frozenset(NODES), paused=frozenset(), roles={})
-    value = {"package": "partition", "targets": options.effective_targets()}
+    value = {"package": "partition", "targets": parse_targets(entry)[0].encode()}
     start = invoke("start-partition", value, process=NEMESIS)
     (action,) = partition_fault(options).nemesis.plan_actions(start, view, Random(SEED))
     assert isinstance(action, DropLinks)

@@ -82,10 +82,12 @@ class Cluster(BaseCluster):
         except OptionErrors as error:
             raise FaultError(f"{description}: {error}") from None
 
-        links = self._links_between(description, sides)
         if len(sides) == 1:
             receivers = self._resolve(description, sides[0])
+            links = self._links_between(description, [receivers])
             links = tuple((source, target) for source, target in links if target in receivers)
+        else:
+            links = self._links_between(description, sides)
         action = replace(build_request_action(parsed), tag=tag, links=links)
         return self._inject(description, {action: HealLinks(tag)}, require_effect=require_effect)
 

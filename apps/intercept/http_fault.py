@@ -13,7 +13,8 @@ from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
 from weaklink.harness.contracts.nemesis import CONNECTIONS, Action, DirectedLink, HealLinks
-from weaklink.harness.injection.link_selector import extract_selector
+from weaklink.harness.contracts.targets import parse_targets
+from weaklink.harness.injection.link_selector import extract_selection
 from weaklink.nemesis.links import LinkResolver, SelectedLinks
 from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
 from weaklink.nemesis.options import FaultDefinition
@@ -104,7 +105,9 @@ class HttpFaultOptions(LinkFaultOptions):
             yield OptionError(("path",), message)
         status = self.status or DEFAULT_STATUS
         is_answer = status < 500 and status not in TRANSIENT_STATUSES
-        if is_answer and self.create_resolver().may_select_clients():
+        if is_answer and self.create_resolver().may_select_clients(
+            parse_targets(extract_selection(self))
+        ):
             message = (
                 f"a client would take {status} for the system's answer: use 408, 429 or 5xx, or "
                 "exclude the clients with `links` or `clients: false`"
@@ -113,7 +116,7 @@ class HttpFaultOptions(LinkFaultOptions):
 
     def create_resolver(self) -> LinkResolver:
         """Return a resolver that by default selects the requests which the targets receive."""
-        return LinkResolver(extract_selector(self), target_direction="inbound")
+        return LinkResolver(self.direction, self.clients, target_direction="inbound")
 
     def effective_effect(self) -> StepEffect:
         """Return the `effect` option, or else the effect that the other options imply."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from random import Random
-from typing import Annotated, Any
+from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
 
@@ -25,7 +25,6 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
-    TRIGGER_NODE,
     Action,
     ActionResult,
     ClusterView,
@@ -184,10 +183,6 @@ class StepOptions(FaultOptions, kw_only=True):
     def describe(self) -> str:
         """Return a sentence that names the step and the effect."""
         return f"Once: {self.to_fault().describe()}."
-
-    def effective_targets(self) -> Any:
-        """Return the node that the driver reports with the step."""
-        return TRIGGER_NODE
 
     def effective_schedule(self) -> ScheduleOptions:
         """Return a schedule that starts the fault once, when the driver reports its step."""

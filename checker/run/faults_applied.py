@@ -19,7 +19,8 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.nemesis import COUNT_TARGETS, find_fault_kind, resolve_count
+from weaklink.harness.contracts.nemesis import find_fault_kind, resolve_count
+from weaklink.harness.contracts.targets import NameKind, parse_name
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 
@@ -318,15 +319,15 @@ def _find_missed_nodes(
     [{'n3'}, set(), {'n3'}]
     """
     missed = set()
-    for name in target.split():
-        service, _, keyword = name.rpartition(".")
-        if keyword in COUNT_TARGETS and keyword != "primaries":
-            pattern = re.compile(rf"{re.escape(service)}-?\d+")
-            candidates = set(filter(pattern.fullmatch, faulted) if service else nodes)
-            if len(candidates & reached) < resolve_count(keyword, len(candidates)):
+    names = list(map(parse_name, target.split()))
+    for name in names:
+        if name.kind is NameKind.COUNT:
+            pattern = re.compile(rf"{re.escape(name.service)}-?\d+")
+            candidates = set(filter(pattern.fullmatch, faulted) if name.service else nodes)
+            if len(candidates & reached) < resolve_count(name.word, len(candidates)):
                 missed |= candidates
-        elif name != target and name[-1].isdigit():  # A node in a group.
-            missed.add(name)
+        elif name.kind is NameKind.NODE and len(names) > 1:
+            missed.add(name.word)
     return missed - reached
 
 

@@ -26,10 +26,11 @@ def find_two_sides(
 
     `grudge` maps each node to the nodes whose messages it drops.
     """
+    in_order = {node: tuple(sorted(senders)) for node, senders in grudge.items()}
     for node in sorted(grudge):
         far = sorted(grudge[node])
         near = [n for n in all_nodes if n not in far]
-        if grudge == split_grudge(near, far):
+        if in_order == split_grudge(sorted(near), far):
             return sorted((near, far), key=len)
     return []
 

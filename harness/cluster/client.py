@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from itertools import count
 from multiprocessing.connection import Connection
+from random import Random
 from types import TracebackType
 from typing import Any, Self
 
@@ -32,17 +33,21 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
+    QUORUM_SAFE,
     Action,
     ActionResult,
+    ClusterView,
     HealLinks,
     ResetConnections,
 )
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.contracts.targets import NameKind, TargetName, parse_name
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import FaultInjector, InjectedFault, Side, describe_call
+from weaklink.harness.injection.target_resolution import list_symbolic_names, resolve_groups
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
@@ -85,6 +90,7 @@ class BaseCluster(FaultInjector):
         self.is_closed = False
         self._clients = [CLIENTS]  # And the names that `url` has been given.
         self._redact = SecretRedactor(plan).redact
+        self._rng = Random(plan.seed)
         self._lock = threading.Lock()
         self._call_ids = count(START_CALL_ID + 1)
         self._saved_logs: dict[NodeId, str] = {}  # Set when the cluster is closed.
@@ -378,6 +384,18 @@ class BaseCluster(FaultInjector):
     def _nodes_by_name(self) -> Mapping[str, Sequence[NodeId]]:
         single = {name: (name,) for name in (*self.nodes, *self._clients)}
         return {**self.services, **single, CLIENTS: self._clients}
+
+    def _list_symbolic_names(self) -> Sequence[str]:
+        # `quorum-safe` needs to know the active partitions, which only a nemesis tracks.
+        names = list_symbolic_names(self._system)
+        return [name for name in names if parse_name(name).word != QUORUM_SAFE]
+
+    def _select_nodes(self, groups: Sequence[Sequence[TargetName]]) -> list[tuple[NodeId, ...]]:
+        __tracebackhide__ = True
+        if all(name.kind is NameKind.NODE for group in groups for name in group):
+            return super()._select_nodes(groups)
+        view: ClusterView = self._call("view")
+        return resolve_groups(groups, view, self._rng, view.is_running)
 
     def _apply(self, actions: Sequence[Action]) -> Sequence[ActionResult]:
         __tracebackhide__ = True

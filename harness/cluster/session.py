@@ -38,6 +38,7 @@ from weaklink.harness.contracts.nemesis import (
     DELAY,
     Action,
     ActionResult,
+    ClusterView,
     ConnectionFault,
     KillNode,
     PowerFailure,
@@ -156,6 +157,10 @@ class BaseClusterSession:
     async def now(self) -> Nanos:
         """Return the time since the cluster became ready."""
         return self.blocking.now()
+
+    async def view(self) -> ClusterView:
+        """Return the current state and role of each node."""
+        return self.blocking.environment.cluster.view()
 
     async def sync_logs(self) -> None:
         """Copy the logs of remote nodes to the cluster's directory."""

@@ -16,21 +16,14 @@ from weaklink.harness.base.log import redacting
 from weaklink.harness.cluster.frontend import ProtocolFrontend
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    COUNT_TARGETS,
-    CUT,
-    ROLE_TARGETS,
-    Action,
-    ActionResult,
-    ClusterView,
-)
+from weaklink.harness.contracts.nemesis import CLIENTS, CUT, Action, ActionResult
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.target_resolution import list_symbolic_names
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target
@@ -42,7 +35,6 @@ from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.shell import fault_commands, parser, session_log
 from weaklink.harness.shell.client_commands import CommandSet
 from weaklink.harness.shell.session_log import ShellSessionLog
-from weaklink.nemesis.target import resolve_nodes
 from weaklink.systems import get_system_traits
 
 MAX_NODES = 9
@@ -219,7 +211,7 @@ class InteractiveShell:
         self._current_node = system.nodes[0]
         self._partition = ""
         self._quiet = True
-        self._targets = [*(role for role in ROLE_TARGETS if role in system.roles), *COUNT_TARGETS]
+        self._targets = list_symbolic_names(system)
         self._cluster: BlockingCluster
         self._frontend: ProtocolFrontend | None = None
 
@@ -339,9 +331,7 @@ class InteractiveShell:
             )
 
         if isinstance(command, parser.NodeFaultCommand):
-            node_actions = fault_commands.build_node_actions(
-                command, view, self._target_resolver(view)
-            )
+            node_actions = fault_commands.build_node_actions(command, view, Random())
             outcomes = self._apply_actions(*(action for _, action in node_actions))
             reports = [
                 fault_commands.format_action_result(node, command.verb, outcome)
@@ -358,7 +348,7 @@ class InteractiveShell:
                 f"partition: nodes of {self._name} cannot be partitioned on this machine: "
                 f"{self._no_partition_reason}"
             )
-        sides = fault_commands.resolve_partition(command.groups, view, self._target_resolver(view))
+        sides = fault_commands.resolve_partition(command.groups, view, Random())
         if len(sides) < 2:
             return "partition: nothing to do: a partition needs at least two groups of nodes"
 
@@ -374,12 +364,6 @@ class InteractiveShell:
         if self._frontend is None:
             return self._cluster.apply_actions(*actions)
         return self._cluster.run_coroutine(self._frontend.apply_actions(*actions))
-
-    def _target_resolver(self, view: ClusterView) -> fault_commands.TargetResolver:
-        def resolve(target: str) -> Sequence[NodeId]:
-            return (CLIENTS,) if target == CLIENTS else resolve_nodes(target, view, Random())
-
-        return resolve
 
     def _format_node_table(self) -> str:
         """Format the table of each node's current state, role and data."""

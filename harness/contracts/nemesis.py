@@ -35,7 +35,7 @@ CONNECTIONS = "connections"
 # node could pass it on to a client after the operation has had an effect.
 INJECTED_RESPONSE_HEADER = "weaklink-injected"
 
-# Fault targets that select nodes by their reported role, or by count; see nemesis/target.py.
+# Fault targets that select nodes by their reported role, or by count; see targets.py.
 ROLE_TARGETS = ("leader", "head", "tail", "middle", "manager", "follower")
 QUORUM_SAFE = "quorum-safe"
 TRIGGER_NODE = "trigger-node"  # the node at which a fault's trigger fired

@@ -1,11 +1,11 @@
 """The keys with which network faults and triggers select nodes and links.
 
-`LinkResolver` in nemesis/links.py validates them, and turns them into directed links.
+These types define what a plan may write. `parse_targets` turns that into a `Target`.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
@@ -40,6 +40,7 @@ class LinkSelector(Options):
 SELECTOR_KEYS = LinkSelector.__struct_fields__
 
 
-def extract_selector(options: Options) -> LinkSelector:
-    """Return the selector of a network fault or a trigger, whose options have `SELECTOR_KEYS`."""
-    return LinkSelector(**{key: getattr(options, key) for key in SELECTOR_KEYS})
+def extract_selection(options: Options) -> dict[str, Any]:
+    """Return those of the `SELECTOR_KEYS` that a network fault or a trigger has set."""
+    values = {key: getattr(options, key) for key in SELECTOR_KEYS}
+    return {key: value for key, value in values.items() if value is not UNSET}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from itertools import combinations, count, product
 from types import TracebackType
 
@@ -22,7 +23,9 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartNode,
 )
+from weaklink.harness.contracts.targets import TargetName, name_nodes, parse_name
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.target_resolution import explain_no_match
 
 Side = str | Sequence[str]  # One side of a network fault.
 # How long to wait for a restarted node while other faults may keep it from becoming ready.
@@ -110,7 +113,15 @@ class FaultInjector(ABC):
 
     @abstractmethod
     def _nodes_by_name(self) -> Mapping[str, Sequence[NodeId]]:
-        """Return the nodes that each valid target stands for."""
+        """Return the nodes that each service, node or client stands for."""
+
+    def _list_symbolic_names(self) -> Sequence[str]:
+        """Return the roles and counts that `_select_nodes` can resolve."""
+        return ()
+
+    def _select_nodes(self, groups: Sequence[Sequence[TargetName]]) -> list[tuple[NodeId, ...]]:
+        """Return the nodes of each group, or [] if a name matches none."""
+        return [tuple(dict.fromkeys(name.word for name in group)) for group in groups]
 
     @abstractmethod
     def _apply(self, actions: Sequence[Action]) -> Sequence[ActionResult]:
@@ -120,7 +131,8 @@ class FaultInjector(ABC):
         """Kill nodes with SIGKILL. Healing starts them again, and waits until they are ready.
 
         Args:
-            *targets: Names of services or nodes. A service stands for all its nodes.
+            *targets: Names of services or nodes. A service stands for all its nodes. A `Cluster`
+                also accepts roles and counts, such as "leader" or "db.majority".
 
         Returns:
             The active fault, which is a context manager.
@@ -139,7 +151,8 @@ class FaultInjector(ABC):
         """Suspend nodes, as SIGSTOP does. Their connections stay open. Healing resumes them.
 
         Args:
-            *targets: Names of services or nodes. A service stands for all its nodes.
+            *targets: Names of services or nodes. A service stands for all its nodes. A `Cluster`
+                also accepts roles and counts, such as "leader" or "db.majority".
 
         Returns:
             The active fault, which is a context manager.
@@ -158,7 +171,7 @@ class FaultInjector(ABC):
         """Drop all traffic between the given sides, in both directions.
 
         Args:
-            *sides: Each is the name of a service or node, or a list of names. A single side is
+            *sides: Each is a name as for `kill`, or a list of names. A single side is
                 separated from everything else, including the clients.
             require_effect: Whether healing raises FaultError if no traffic was dropped.
 
@@ -254,7 +267,22 @@ class FaultInjector(ABC):
     def _resolve(self, description: str, side: Side) -> list[NodeId]:
         """Return the nodes that a name or a list of names stands for, without duplicates."""
         __tracebackhide__ = True
-        known = self._nodes_by_name()
+        return list(self._resolve_sides(description, [side])[0])
+
+    def _resolve_sides(self, description: str, sides: Sequence[Side]) -> list[tuple[NodeId, ...]]:
+        __tracebackhide__ = True
+        groups = list(map(partial(self._parse_side, description), sides))
+        selected = self._select_nodes(groups)
+        if not selected:
+            names = [name for group in groups for name in group]
+            raise FaultError(f"{description}: {explain_no_match(names)}")
+        return selected
+
+    def _parse_side(self, description: str, side: Side) -> list[TargetName]:
+        __tracebackhide__ = True
+        known = {name: name_nodes(nodes) for name, nodes in self._nodes_by_name().items()}
+        for name in self._list_symbolic_names():
+            known.setdefault(name, (parse_name(name),))
         names = [side] if isinstance(side, str) else side
         if not names:
             raise FaultError(f"{description}: expected at least one name")
@@ -262,14 +290,14 @@ class FaultInjector(ABC):
             if not isinstance(name, str) or name not in known:
                 hint = suggest_spelling(str(name), known) if known else "nothing has been started"
                 raise FaultError(f"{description}: unknown name {name!r}; {hint}")
-        return list(dict.fromkeys(node for name in names for node in known[name]))
+        return [parsed for name in names for parsed in known[name]]
 
     def _links_between(self, description: str, sides: Sequence[Side]) -> tuple[DirectedLink, ...]:
         """Return the links between different sides, or between a single side and the rest."""
         __tracebackhide__ = True
         if not sides:
             raise FaultError(f"{description}: expected at least one name")
-        groups: list[Collection[NodeId]] = [self._resolve(description, side) for side in sides]
+        groups: list[Collection[NodeId]] = list(self._resolve_sides(description, sides))
         if len(groups) == 1:
             everything = {node for nodes in self._nodes_by_name().values() for node in nodes}
             groups.append(everything.difference(groups[0]))

@@ -49,7 +49,7 @@ from weaklink.harness.injection.file_operations import (
     FileOperation,
     matches_glob,
 )
-from weaklink.harness.injection.link_selector import LinkSelector, extract_selector
+from weaklink.harness.injection.link_selector import LinkSelector, extract_selection
 
 # The subject is a message or record type.
 SENDS = "sends"
@@ -224,17 +224,17 @@ class ScheduleOptions(Options):
         """Whether the fault recurs at random times."""
         return self.start_time is None and self.trigger is UNSET and self.follows is UNSET
 
-    def written_triggers(self) -> Iterator[tuple[OptionPath, str, LinkSelector]]:
+    def written_triggers(self) -> Iterator[tuple[OptionPath, str, Mapping[str, Any]]]:
         """Yield each trigger's location, its event as the user spelled it, and its selection."""
         triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
         for index, trigger in enumerate(triggers):
             path: OptionPath = ("trigger", index) if triggers is self.trigger else ("trigger",)
             if isinstance(trigger, str):
-                yield path, trigger, LinkSelector()
+                yield path, trigger, {}
             elif trigger:
                 for verb, subject in trigger.specified_events():
                     text = subject if verb == REPORTS else f"{verb} {subject}"
-                    yield (*path, verb), text, extract_selector(trigger)
+                    yield (*path, verb), text, extract_selection(trigger)
 
 
 SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)

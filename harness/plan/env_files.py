@@ -22,6 +22,7 @@ from weaklink.harness.base.options import (
     OsString,
     convert_options,
 )
+from weaklink.harness.contracts.targets import list_names, parse_targets
 from weaklink.harness.plan.external_references import (
     SERVER,
     find_external_target,
@@ -139,6 +140,18 @@ def find_file_secrets(plan: Plan) -> Iterator[tuple[str, str]]:
                     yield name, values[name]
 
 
+def _may_target(options: Mapping[str, Any], program: OptionPath) -> bool:
+    """Return whether a fault names the program at a path of the plan, or one of its nodes."""
+    if program == ("system",):
+        return True
+    try:
+        names = list_names(parse_targets(options))
+    except OptionError:  # Building the fault reports that.
+        return False
+    pattern = re.compile(rf"{re.escape(str(program[-1]))}(-?\d+)?")
+    return any(pattern.fullmatch(name.service or name.word) for name in names)
+
+
 def _list_sources(plan: Plan) -> Iterator[tuple[OptionPath, EnvironmentSources]]:
     """Yield the path and the environment options of each program that has valid ones."""
     programs: dict[OptionPath, Any] = {}
@@ -149,15 +162,16 @@ def _list_sources(plan: Plan) -> Iterator[tuple[OptionPath, EnvironmentSources]]
         programs = {("system", "services", name): spec for name, spec in services.items()}
     programs = {path: spec for path, spec in programs.items() if isinstance(spec, Mapping)}
 
+    sources = list(programs.items())
+
     # An upgrade starts a program with changed options.
     for index, fault in enumerate(plan.nemesis):
         changes = fault.options.get("to")
         if isinstance(changes, Mapping) and changes.keys() & {"cwd", "env_file"}:
-            service = str(fault.options.get("targets", "")).partition(".")[0]
-            base = programs.get(("system",)) or programs.get(("system", "services", service), {})
-            programs["nemesis", index, "to"] = {**base, **changes}
+            bases = [spec for path, spec in programs.items() if _may_target(fault.options, path)]
+            sources += [(("nemesis", index, "to"), {**base, **changes}) for base in bases or [{}]]
 
-    for path, spec in programs.items():
+    for path, spec in sources:
         options = {key: spec[key] for key in EnvironmentSources.__struct_fields__ if key in spec}
         if options.keys() & {"cwd", "env_file"}:
             with suppress(OptionErrors):  # Building the system reports these.

@@ -46,6 +46,17 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import find_crash_time
 from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
+from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.contracts.targets import (
+    GrudgeTarget,
+    NodeSetTarget,
+    Target,
+    decode_target,
+    dump_targets,
+    name_nodes,
+    parse_name,
+    parse_targets,
+)
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.injection.triggers import (
@@ -73,7 +84,6 @@ from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,
 )
-from weaklink.nemesis.target import get_targets, to_explicit_form
 
 MIN_TIME_LIMIT = SECOND // 2
 MAX_SCHEDULE_CHOICES = 60  # A plan that lists more is too long to read.
@@ -362,24 +372,28 @@ def _list_damage_excerpts(plan: Plan, run: FailingRun) -> list[Plan]:
     """
     faults = sorted(plan.nemesis, key=_fault_start)
     suspects = [run.history.calls[index].served_by for index in run.counterexample]
-    last_damages = {
-        repr(get_targets(fault.options)): fault for fault in faults if fault.name == CORRUPT_FILE
-    }
+    suspect_targets = [(NodeSetTarget(name_nodes([node])),) for node in suspects if node]
+    last_damages = {_get_targets(fault): fault for fault in faults if fault.name == CORRUPT_FILE}
     damages = sorted(
-        last_damages.values(), key=lambda damage: get_targets(damage.options) not in suspects
+        last_damages.values(), key=lambda damage: _get_targets(damage) not in suspect_targets
     )
 
     excerpts = []
     for damage in damages:
-        node = get_targets(damage.options)
+        targets = _get_targets(damage)
         earlier = faults[: faults.index(damage) + 1]
-        kept = tuple(fault for fault in earlier if get_targets(fault.options) == node)
+        kept = tuple(fault for fault in earlier if _get_targets(fault) == targets)
         for end in (min(plan.time_limit, _fault_end(damage) + LIVE_MARGIN), plan.time_limit):
             is_smaller = len(kept) < len(faults) or end < plan.time_limit
             excerpt = _round_times(replace(plan, nemesis=kept, time_limit=_floor_to_ms(end)))
             if is_smaller and excerpt not in excerpts:
                 excerpts.append(excerpt)
     return excerpts
+
+
+def _get_targets(fault: ComponentSpec) -> tuple[Target, ...]:
+    """Return the targets of a fault. A user's fault has none, whatever its options are called."""
+    return () if is_import_path(fault.name) else parse_targets(fault.options)
 
 
 def _list_excerpts(plan: Plan) -> list[Plan]:
@@ -1009,7 +1023,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
     faults = [(_fault_start(burst), burst) for burst in bursts]
     active: dict[str, _RecordedInjection] = {}
     invoke_times: dict[str, Nanos] = {}
-    requested_targets: dict[str, Any] = {}  # The target spec that was chosen.
+    requested_targets: dict[str, Target] = {}  # The alternative that was chosen.
     trigger_times: dict[str, Nanos | None] = {}  # When the fault's trigger occurred.
 
     for op in history.ops:
@@ -1019,16 +1033,17 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
         state = op.value.get("state")
         if state is None:  # This is the invocation of a start or a stop.
             invoke_times[name] = op.time
-            requested_targets[name] = op.value.get("targets")
+            requested_targets[name] = decode_target(op.value)
             trigger_times[name] = op.value.get("trigger_time")
         elif state == "installed" and name in entries:
             start = invoke_times.get(name, op.time)
             if name in active:  # The previous stop had nothing to heal.
                 faults.append(_make_explicit_fault(entries[name], active.pop(name), start))
             requested = requested_targets.get(name)
-            is_grudge = isinstance(requested, dict) and "groups" not in requested
-            if is_grudge or requested in LEADING_ROLES:
-                targets = {"targets": requested}
+            if requested and (
+                isinstance(requested, GrudgeTarget) or requested.encode() in LEADING_ROLES
+            ):
+                targets = dump_targets([requested])
             else:
                 targets = _extract_targets(entries[name], op.value)
             trigger = _pin_trigger(
@@ -1038,7 +1053,8 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
             active[name] = _RecordedInjection(start, op.time, targets | trigger | files)
         elif op.value.get("is_unconfirmed") and name in entries and not plan.driver.deterministic:
             # A task that another fault has interrupted may be what caused the failure.
-            targets = {"targets": to_explicit_form([requested_targets.get(name) or "one"])}
+            requested = requested_targets.get(name)
+            targets = dump_targets([requested]) if requested and requested.names else {}
             attempt = _RecordedInjection(invoke_times.get(name, op.time), op.time, targets)
             faults.append(_make_explicit_fault(entries[name], attempt, op.time + MS))
         elif state == "healed" and name in active:
@@ -1113,7 +1129,7 @@ def _pin_trigger(
     if not is_live and "not_before" not in entry.options:
         return {}
     not_before = max(_fault_start(entry), _floor_to_ms(trigger_time - TRIGGER_SLACK))
-    if "links" not in entry.options and get_targets(entry.options) == TRIGGER_NODE:
+    if _get_targets(entry) == (NodeSetTarget((parse_name(TRIGGER_NODE),)),):
         options["targets"] = TRIGGER_NODE
     return {**options, "not_before": serialize_duration(not_before)}
 
@@ -1159,4 +1175,6 @@ def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, 
         return {"groups": [list(group) for group in groups]}
     if (blocked := report.get("blocked")) and entry.options.get("direction", "both") == "both":
         return {"targets": {node: list(sources) for node, sources in blocked.items()}}
-    return {"targets": to_explicit_form(list(report["targets"]))} if report.get("targets") else {}
+    if nodes := report.get("targets"):
+        return dump_targets([NodeSetTarget(name_nodes(nodes))])
+    return {}

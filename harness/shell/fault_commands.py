@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import permutations, product
+from random import Random
 
 from weaklink.harness.contracts.nemesis import (
     Action,
@@ -17,7 +18,13 @@ from weaklink.harness.contracts.nemesis import (
     ResumeNode,
     StartNode,
 )
+from weaklink.harness.contracts.targets import TargetNames
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.target_resolution import (
+    explain_no_match,
+    resolve_groups,
+    resolve_nodes,
+)
 from weaklink.harness.shell.parser import NodeFaultCommand
 
 PARTITION_TAG = "partition"
@@ -29,11 +36,9 @@ ACTION_BY_VERB: dict[str, Callable[[NodeId], Action]] = {
 }
 RESULT_BY_VERB = {"kill": "killed", "start": "started", "pause": "paused", "resume": "resumed"}
 
-TargetResolver = Callable[[str], Sequence[NodeId]]  # Maps a target to the nodes it now matches.
-
 
 def build_node_actions(
-    command: NodeFaultCommand, view: ClusterView, resolve: TargetResolver
+    command: NodeFaultCommand, view: ClusterView, rng: Random
 ) -> list[tuple[NodeId, Action]]:
     """Return `(node, action)` for each node that a kill, start, pause or resume command targets.
 
@@ -41,12 +46,12 @@ def build_node_actions(
     """
     all_nodes = (*view.nodes, *view.managers)
     if command.targets:
-        nodes = [node for target in command.targets for node in resolve(target)]
+        nodes = list(resolve_nodes(command.targets, view, rng))
     elif command.verb == "start":
         nodes = [node for node in all_nodes if node not in view.up]
     else:
         nodes = [node for node in all_nodes if node in view.paused]
-    return [(node, ACTION_BY_VERB[command.verb](node)) for node in dict.fromkeys(nodes)]
+    return [(node, ACTION_BY_VERB[command.verb](node)) for node in nodes]
 
 
 def explain_no_targets(command: NodeFaultCommand) -> str:
@@ -54,26 +59,24 @@ def explain_no_targets(command: NodeFaultCommand) -> str:
 
     >>> explain_no_targets(NodeFaultCommand("start", ()))
     'start: all nodes are up'
-    >>> explain_no_targets(NodeFaultCommand("kill", ("leader",)))
-    'kill: nothing to do: no node is leader now'
     """
     if command.targets:
-        return f"{command.verb}: nothing to do: no node is {' or '.join(command.targets)} now"
+        return f"{command.verb}: nothing to do: {explain_no_match(command.targets)}"
     reason = "all nodes are up" if command.verb == "start" else "no node is paused"
     return f"{command.verb}: {reason}"
 
 
 def resolve_partition(
-    groups: Sequence[Sequence[str]], view: ClusterView, resolve: TargetResolver
+    groups: Sequence[TargetNames], view: ClusterView, rng: Random
 ) -> list[tuple[NodeId, ...]]:
     """Resolve groups of targets into the disjoint sides of a partition.
 
     A single group is isolated from all other nodes. With several groups, nodes that are in none of
     them keep their links.
     """
-    sides = [
-        tuple(dict.fromkeys(node for name in group for node in resolve(name))) for group in groups
-    ]
+    sides = resolve_groups(groups, view, rng)
+    if not sides:  # A role is vacant, or another group names its holder.
+        sides = [resolve_nodes(group, view, rng) for group in groups]
     if len(sides) == 1:
         sides.append(tuple(node for node in (*view.nodes, *view.managers) if node not in sides[0]))
     assigned: set[NodeId] = set()

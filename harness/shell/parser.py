@@ -10,6 +10,7 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.suggestions import find_suggestion
+from weaklink.harness.contracts.targets import NameKind, TargetName, TargetNames, parse_name
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.shell.client_commands import CommandSet, CommandUsage, ShellRequest
 
@@ -48,13 +49,13 @@ class NodeFaultCommand(Struct, frozen=True):
     """A command to kill, start, pause or resume targets. No targets means all eligible nodes."""
 
     verb: str
-    targets: tuple[str, ...]
+    targets: TargetNames
 
 
 class PartitionCommand(Struct, frozen=True):
     """A command to cut the links between groups of targets."""
 
-    groups: tuple[tuple[str, ...], ...]
+    groups: tuple[TargetNames, ...]
 
 
 class HealCommand(Struct, frozen=True):
@@ -156,7 +157,7 @@ def _parse_builtin(
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
         return NodeFaultCommand(
-            verb, tuple(_validate_target(name, verb, nodes, targets) for name in args)
+            verb, tuple(_parse_target(name, verb, nodes, targets) for name in args)
         )
     if verb == "partition":
         return _parse_partition(args, nodes, targets)
@@ -196,18 +197,20 @@ def _parse_node(args: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
             f"use: expected one node out of {', '.join(nodes)}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
-    return _validate_target(args[0], "use", nodes, ())
+    return _parse_target(args[0], "use", nodes, ()).word
 
 
-def _validate_target(name: str, verb: str, nodes: Sequence[NodeId], targets: Sequence[str]) -> str:
-    """Return `name` if it is a node or a symbolic target such as "leader", or raise UserError."""
+def _parse_target(
+    name: str, verb: str, nodes: Sequence[NodeId], targets: Sequence[str]
+) -> TargetName:
+    """Parse a node or a symbolic target such as "leader", or raise UserError."""
     if name not in nodes and name not in targets:
         problem = "no node or target" if targets else "no node"
         raise UserError(
             f"{verb}: there is {problem} {name!r}: {suggest_spelling(name, {*nodes, *targets})}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
-    return name
+    return TargetName(NameKind.NODE, name) if name in nodes else parse_name(name)
 
 
 def _parse_partition(
@@ -226,7 +229,7 @@ def _parse_partition(
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     groups = tuple(
-        tuple(_validate_target(name, "partition", nodes, targets) for name in group)
+        tuple(_parse_target(name, "partition", nodes, targets) for name in group)
         for group in raw_groups
     )
     flat = [name for group in groups for name in group]

@@ -11,9 +11,8 @@ from weaklink.harness.cli.app import app
 from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
+from weaklink.harness.contracts.targets import OTHERS, PARTITION_SHAPES
 from weaklink.harness.runner.plans.plan_schema import format_plan_schema
-from weaklink.nemesis.links import PARTITION_SHAPES
-from weaklink.nemesis.target import OTHERS
 
 
 def test_every_standard_name_exists() -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from weaklink import nemesis, systems
@@ -20,12 +20,18 @@ from weaklink.harness.base.options import (
     is_duration_option,
     options_type,
 )
+from weaklink.harness.contracts.targets import (
+    GroupsTarget,
+    NodeSetTarget,
+    Target,
+    dump_targets,
+    list_names,
+    parse_targets,
+)
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.plan.yaml_source import PlanNode
 from weaklink.harness.runner.building.components import system_factory
-from weaklink.nemesis import target
-from weaklink.nemesis.links import PARTITION_SHAPES
 
 # Other tools, such as Toxiproxy, take these in milliseconds.
 _LATENCY_KEYS = ("delay", "jitter", "latency")
@@ -70,23 +76,26 @@ def _find_missing_units(
 
 def _explain_bare_list(fault: ComponentSpec) -> str:
     """Return a warning if `targets` is a list of which an injection affects only one entry."""
-    targets = fault.options.get("targets")
-    if not isinstance(targets, list) or len(target.list_alternatives(targets)) == 1:
+    if not isinstance(fault.options.get("targets"), list):
         return ""
-    forms = {"to keep this meaning": f"targets: {_to_yaml(target.to_explicit_form(targets))}"}
-    if not any(isinstance(entry, dict) for entry in targets):
-        names = list(dict.fromkeys(name for _, name in target.names_with_paths(targets)))
-        together = f"targets: {_to_yaml({target.TOGETHER: names})}"
+    targets = parse_targets(fault.options)
+    if len(targets) == 1:
+        return ""
+    forms = {"to keep this meaning": _to_yaml(targets)}
+    if all(isinstance(target, NodeSetTarget) for target in targets):
+        names = tuple(dict.fromkeys(list_names(targets)))
+        together = _to_yaml([NodeSetTarget(names)])
         if fault.name != "partition":
             forms["to affect all at once"] = together
-        elif set(names).isdisjoint(PARTITION_SHAPES):
-            groups = target.list_groups({target.GROUPS: targets})
-            forms["to cut them off from each other"] = f"groups: {_to_yaml(groups)}"
-            if names == targets:
+        else:
+            groups = GroupsTarget(tuple(target.names for target in targets))
+            forms["to cut them off from each other"] = _to_yaml([groups])
+            if all(len(group) == 1 for group in groups.groups):
                 forms["to isolate them as one group"] = together
     lines = [f"  {purpose}, write `{form}`" for purpose, form in forms.items()]
     return "\n".join(["each injection picks only one entry of this list", *lines])
 
 
-def _to_yaml(targets: Any) -> str:
-    return json.dumps(targets).replace('"', "")  # Valid targets never need quotes.
+def _to_yaml(targets: Sequence[Target]) -> str:
+    ((key, value),) = dump_targets(targets).items()
+    return f"{key}: {json.dumps(value)}".replace('"', "")  # Valid targets never need quotes.

@@ -38,6 +38,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import StateMachineSystem, System, is_import_path, is_plugin
+from weaklink.harness.contracts.targets import is_node_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
@@ -53,6 +54,7 @@ from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get
 
 if TYPE_CHECKING:
     from weaklink.nemesis.package import NemesisPackage
+    from weaklink.nemesis.target_validation import TargetScope
 
 
 def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
@@ -212,8 +214,6 @@ def _contract_violations(system: object) -> Iterator[str]:
 
 def _check_node_names(system: ExternalSystem) -> Iterator[str]:
     """Yield a message for each name that faults could not target, and checks could not group."""
-    from weaklink.nemesis.target import is_node_name
-
     for node in (*system.nodes, *system.managers):
         if not is_node_name(node):
             yield (
@@ -336,7 +336,9 @@ def create_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
     return workload
 
 
-def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> NemesisPackage:
+def build_fault(
+    plan: Plan, fault: ComponentSpec, index: int, name: str, scope: TargetScope
+) -> NemesisPackage:
     """Construct the nemesis and the generator for one fault of a plan.
 
     `index` is the fault's position in the plan's `nemesis` list, and `name` identifies it in the
@@ -354,7 +356,7 @@ def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> Neme
         raise _unknown_name_error("fault", fault.name, FAULTS)
     with _factory_errors(fault.name):
         rng = random_stream(plan.seed, f"nemesis/{index}")
-        return build(fault.options, rng, plan.nemesis_interval, name)
+        return build(fault.options, rng, plan.nemesis_interval, name, scope)
 
 
 def build_noop_nemesis(

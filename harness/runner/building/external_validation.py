@@ -11,6 +11,7 @@ from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SimulationSupport
 from weaklink.harness.contracts.nemesis import BumpClock
 from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
 from weaklink.harness.runner.building.fault_kinds import iter_known_faults
@@ -87,7 +88,11 @@ def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalS
     if BumpClock in system.capabilities.unsupported_actions:  # `check_fault` reports that.
         return ""
     is_live_here = not plan.driver.deterministic and plan.hosts in ("local", "namespaces")
-    for node in find_representative_nodes(fault.options, system):
+    try:
+        targets = parse_targets(fault.options, system.services)
+    except OptionError:  # Building the fault reports that.
+        return ""
+    for node in find_representative_nodes(targets, system):
         service = system.service_of(node)
         if is_live_here and (reason := explain_fixed_clock(service.node_settings.list_programs())):
             return reason

@@ -11,8 +11,8 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.nemesis import QUORUM_SAFE, TRIGGER_NODE, get_declared_name
 from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.nemesis import target
 from weaklink.nemesis.clock import BumpClockOptions, StrobeClockOptions
 
 # The other faults that destroy a node's data first remove the node from the cluster.
@@ -70,8 +70,8 @@ def _destroys_too_much(fault: ComponentSpec, system: System | None) -> bool:
     if not (limit.replicas_only and system.managers):
         small_targets |= {*system.roles, *system.managers, TRIGGER_NODE}
     max_minority = max(1, (len(system.nodes) - 1) // 2)
-    for alternative in target.list_alternatives(target.get_targets(fault.options)):
-        names = alternative if isinstance(alternative, list) else [alternative]
+    for target in parse_targets(fault.options):
+        names = list(map(str, target.names))
         if not small_targets.issuperset(names) or len(names) > max_minority:
             return True
     return False

@@ -10,13 +10,13 @@ from functools import partial
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
-from weaklink.harness.contracts.system import System, is_import_path
+from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.env_files import check_program_files
@@ -31,7 +31,8 @@ from weaklink.harness.runner.building.system_config import locate_errors, log_ru
 from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, try_build
 from weaklink.nemesis.chains import find_chain_errors
 from weaklink.nemesis.package import NemesisPackage
-from weaklink.nemesis.target import expand_services, find_representative_nodes
+from weaklink.nemesis.target import find_representative_nodes
+from weaklink.nemesis.target_validation import TargetScope
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -76,9 +77,9 @@ class BuiltPlan(CheckablePlan, frozen=True):
         """Return one target in each service of each `upgrade` fault, with the changed options."""
         return [
             (node, fault.needs.new_options)
-            for entry, fault in zip(self.plan.nemesis, self.faults, strict=True)
+            for fault in self.faults
             if fault.needs.new_options is not None
-            for node in find_representative_nodes(entry.options, self.system)
+            for node in find_representative_nodes(fault.targets, self.system)
         ]
 
     def list_systems(self) -> list[System]:
@@ -190,31 +191,29 @@ class PlanBuilder:
         services = self._resolved.services
         if services is None:
             return  # The names of its services are unknown, so every target would seem wrong.
-        self._errors += find_chain_errors([fault.options for fault in plan.nemesis])
+        scope = TargetScope(services, all_node_ids(system) if system else ())
+        targets = {}
         for index, (fault, name) in enumerate(
             zip(plan.nemesis, list_package_names(plan), strict=True)
         ):
             if not self._resolved.may_build(fault.name):
                 continue
-            if system:
-                self._errors += validation.check_fault_nodes(("nemesis", index), fault, system)
-            if services:
-                fault = replace(fault, options=expand_services(fault.options, services))
-            package = try_build(
-                self._errors, ("nemesis", index), components.build_fault, plan, fault, index, name
-            )
+            build = partial(components.build_fault, plan, fault, index, name, scope)
+            package = try_build(self._errors, ("nemesis", index), build)
             if package is None:
                 continue
             self._faults.append(package)
+            targets[index] = package.targets
             if self.system is not None:
                 self._check_fault(("nemesis", index), fault, package, self.system)
+        self._errors += find_chain_errors([fault.options for fault in plan.nemesis], targets)
 
     def _check_fault(
         self, path: OptionPath, fault: ComponentSpec, package: NemesisPackage, system: System
     ) -> None:
         """Record an error if the system or the driver does not support a fault of the plan."""
         plan = self.plan
-        errors = list(validation.check_fault(path, fault, package.nemesis, system))
+        errors = list(validation.check_fault(path, fault, package, system))
         self._errors += errors
         is_supported = all(error.code is not OptionCode.UNSUPPORTED for error in errors)
         if is_supported and (upgrade := package.needs.new_options):
@@ -223,7 +222,7 @@ class PlanBuilder:
                 self._resolved.workload_builder.build_system,
                 self._resolved.spec,
             )
-            for node in find_representative_nodes(fault.options, system):
+            for node in find_representative_nodes(package.targets, system):
                 try_build(self._errors, (*path, "to"), build, node, upgrade)
         if not is_driver_installed(select_driver(plan.driver, system)):
             return  # `check_driver` reports that.

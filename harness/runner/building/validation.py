@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import suggest_spelling
@@ -24,8 +24,8 @@ from weaklink.harness.contracts.nemesis import (
     MAINTENANCE,
     QUORUM_SAFE,
     REMOVE_NODE,
-    ROLE_TARGETS,
     Backup,
+    ClusterView,
     ExternalSystemAction,
     Nemesis,
     TerminateNode,
@@ -39,6 +39,15 @@ from weaklink.harness.contracts.system import (
     is_import_path,
     short_name,
 )
+from weaklink.harness.contracts.targets import (
+    GroupsTarget,
+    GrudgeTarget,
+    NameKind,
+    NodeSetTarget,
+    Target,
+    TargetNames,
+    list_names,
+)
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim import message_costs
 from weaklink.harness.injection.triggers import check_triggers
@@ -51,6 +60,9 @@ from weaklink.harness.runner.building.system_config import (
 )
 from weaklink.harness.runner.building.workload_builder import DeclaredCheck
 from weaklink.systems import get_system_traits
+
+if TYPE_CHECKING:
+    from weaklink.nemesis.package import NemesisPackage
 
 # The checks that a run may perform although neither its plan nor its workload names them.
 AUTOMATIC_CHECKS = frozenset(
@@ -278,37 +290,14 @@ def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[Opti
             yield OptionError(("overrides", name), message, OptionCode.UNKNOWN_NAME)
 
 
-def check_fault_nodes(
-    path: OptionPath, fault: ComponentSpec, system: System
-) -> Iterator[OptionError]:
-    """Yield an error for each node that a fault names, but that does not exist."""
-    from weaklink.nemesis.target import is_node_name, names_with_paths
-
-    for selector_path, options in [(path, fault.options), *_list_trigger_events(path, fault)]:
-        for key in ("targets", "groups", "links"):
-            for name_path, name in names_with_paths(options.get(key), (*selector_path, key)):
-                if is_node_name(name):
-                    yield from check_node(name_path, name, all_node_ids(system))
-
-
-def _list_trigger_events(
-    path: OptionPath, fault: ComponentSpec
-) -> list[tuple[OptionPath, Mapping[str, Any]]]:
-    """Return the path and the keys of each of a fault's triggers that is written as a mapping."""
-    trigger = fault.options.get("trigger")
-    entries: list[tuple[OptionPath, Any]] = [((*path, "trigger"), trigger)]
-    if isinstance(trigger, list):
-        entries = [((*path, "trigger", index), entry) for index, entry in enumerate(trigger)]
-    return [(entry_path, entry) for entry_path, entry in entries if isinstance(entry, dict)]
-
-
 def check_fault(
-    path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
+    path: OptionPath, fault: ComponentSpec, package: NemesisPackage, system: System
 ) -> Iterator[OptionError]:
     """Yield an error for each operation, trigger or target of a fault that the system lacks.
 
-    `path` locates `fault` in the plan, and `nemesis` is the object that was built from it.
+    `path` locates `fault` in the plan, and `package` was built from it.
     """
+    nemesis = package.nemesis
     missing = sorted(nemesis.required_operations - system.admin_operations)
     shards = fault.options.get("shards", 0)
     available_shards = system.capabilities.shards
@@ -343,22 +332,26 @@ def check_fault(
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
 
     if isinstance(system, StdioSystem) and fault.options.get("duplicate"):
-        yield from _check_duplicated_requests(path, nemesis)
+        yield from _check_duplicated_requests(path, nemesis, package.targets)
 
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
-    for event_path, event in _list_trigger_events(path, fault):
-        yield from _check_targets(event_path, event, None, system)
-    target_errors = list(_check_targets(path, fault.options, nemesis, system))
+    for trigger in package.trigger_filters:
+        yield from _check_names((*path, *trigger.path), trigger.targets, system)
+    target_errors = list(_check_names(path, package.targets, system))
+    if not target_errors:
+        target_errors += _check_targets(path, fault.options, package, system)
     yield from target_errors
     if not (target_errors or missing):
-        yield from _check_majority_survives(path, fault, system)
+        yield from _check_majority_survives(path, fault, package.targets, system)
 
 
-def _check_duplicated_requests(path: OptionPath, nemesis: Nemesis) -> Iterator[OptionError]:
+def _check_duplicated_requests(
+    path: OptionPath, nemesis: Nemesis, targets: Sequence[Target]
+) -> Iterator[OptionError]:
     from weaklink.nemesis.network import LinkNemesis
 
-    if isinstance(nemesis, LinkNemesis) and nemesis.resolver.may_select_clients():
+    if isinstance(nemesis, LinkNemesis) and nemesis.resolver.may_select_clients(targets):
         message = (
             "client requests must not be duplicated: set `clients: false`, or leave the clients "
             "out of `groups` and `links`"
@@ -367,7 +360,7 @@ def _check_duplicated_requests(path: OptionPath, nemesis: Nemesis) -> Iterator[O
 
 
 def _check_majority_survives(
-    path: OptionPath, fault: ComponentSpec, system: System
+    path: OptionPath, fault: ComponentSpec, targets: Sequence[Target], system: System
 ) -> Iterator[OptionError]:
     """Yield an error if a fault would take away a majority that the system cannot regain."""
     if fault.name == "replace":
@@ -378,7 +371,7 @@ def _check_majority_survives(
     if fault.name == CORRUPT_FILE and not fault.options.get("allow_outage"):
         from weaklink.nemesis.file_corruption import exceeds_minority
 
-        if exceeds_minority(fault.options, system):
+        if exceeds_minority(targets, system):
             message = (
                 "this would damage at least half of the replicas, after which a correct system "
                 "may stop: target a minority of 3 or more nodes, or set `allow_outage: true`"
@@ -386,71 +379,65 @@ def _check_majority_survives(
             yield OptionError(path, message, OptionCode.CONFLICT)
 
 
-def _check_targets(
-    path: OptionPath, options: Mapping[str, Any], nemesis: Nemesis | None, system: System
+def _check_names(
+    path: OptionPath, targets: Sequence[Target], system: System
 ) -> Iterator[OptionError]:
-    """Yield an error for each target with an unknown role or service, or too many nodes.
-
-    `options` are those of the fault that `nemesis` injects, or with None, those of a trigger.
-    """
-    from weaklink.nemesis import target
-    from weaklink.nemesis.network import LinkNemesis
-
-    all_nodes = all_node_ids(system)
+    """Yield an error for each name with an unknown role or service, or with too few nodes."""
     services = system.services
-    for end_path, end in target.names_with_paths(options.get("links"), (*path, "links")):
-        if end in ROLE_TARGETS and end not in system.roles:
-            yield _make_role_error(end_path, repr(system.name), end, system.roles)
-
-    option = target.GROUPS if target.GROUPS in options else "targets"
-    target_path = (*path, option)
-    named_paths = list(target.names_with_paths(options.get(option), target_path))
-    alternatives = target.list_alternatives(target.get_targets(options))
-    groups = list(filter(target.is_symbolic_group, alternatives))
-    if option == target.GROUPS:  # As within one group, each entry selects different nodes.
-        groups = [[name for _, name in named_paths]]
-    for group in groups:
-        yield from _check_group_size(target_path, group, system)
-
-    selectors = dict.fromkeys(
-        selector for group in groups for selector in group if not target.is_node_name(selector)
-    )
-    for index, qualified in enumerate((*alternatives, *selectors)):
-        service, selector = target.split_service(qualified)
-        target_path = next(
-            (name_path for name_path, name in named_paths if name == qualified), (*path, option)
-        )
+    for target in targets:
+        if isinstance(target, NodeSetTarget | GroupsTarget) and len(target.names) > 1:
+            yield from _check_group_size((*path, target.names[0].path[0]), target.names, system)
+    for name in dict.fromkeys(list_names(targets)):
+        name_path = (*path, *name.path)
+        service = name.service
         if service and service not in services:
-            message = (
-                f"there is no service {service!r}: {suggest_spelling(service, list(services))}"
-            )
-            yield OptionError(target_path, message, OptionCode.UNKNOWN_NAME)
+            hint = suggest_spelling(service, list(services))
+            message = f"there is no service {service!r}: {hint}"
+            yield OptionError(name_path, message, OptionCode.UNKNOWN_NAME)
             continue
         nodes = services[service] if service else system.nodes
-        name = repr(service or system.name)
-        owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
-        if isinstance(system, ExternalSystem) and nemesis:
-            node = selector if selector in all_nodes else nodes[0]
-            yield from _check_target_service(path, options, nemesis, system, node)
-        roles = owner.roles if owner and service else system.roles
-        if selector in ROLE_TARGETS and selector not in roles:
-            yield _make_role_error(target_path, name, selector, roles)
-
-        others = [node for node in all_nodes if node not in nodes]
-        if selector == QUORUM_SAFE and len(nodes) < 3:
+        roles = system.roles
+        if service and isinstance(system, ExternalSystem):
+            roles = system.service_of(nodes[0]).roles
+        if name.kind is NameKind.ROLE and name.word not in roles:
+            yield _make_role_error(name_path, repr(service or system.name), name.word, roles)
+        if name.word == QUORUM_SAFE and len(nodes) < 3:
             message = "`quorum-safe` requires at least 3 nodes"
-            yield OptionError(target_path, message, OptionCode.CONFLICT)
-        elif (
-            isinstance(nemesis, LinkNemesis)
-            and index < len(alternatives)
-            and not nemesis.resolver.has_other_side(selector, nodes, others)
-        ):
+            yield OptionError(name_path, message, OptionCode.CONFLICT)
+
+
+def _check_targets(
+    path: OptionPath, options: Mapping[str, Any], package: NemesisPackage, system: System
+) -> Iterator[OptionError]:
+    """Yield an error for each target to which a fault cannot be applied. Its names are valid."""
+    from weaklink.nemesis.network import LinkNemesis
+    from weaklink.nemesis.target import find_representative_nodes
+
+    nemesis = package.nemesis
+    if isinstance(system, ExternalSystem):
+        for node in find_representative_nodes(package.targets, system):
+            yield from _check_target_service(path, options, nemesis, system, node)
+    if not isinstance(nemesis, LinkNemesis):
+        return
+
+    up = frozenset(all_node_ids(system))
+    cluster = ClusterView(
+        system.nodes, system.managers, up, frozenset(), {}, services=system.services
+    )
+    for target in package.targets:
+        first, *rest = target.names
+        view = cluster.for_service(first.service) if first.service and not rest else cluster
+        if nemesis.resolver.has_other_side(target, view):
+            continue
+        if isinstance(target, GroupsTarget):
+            message = f"the {len(up)} nodes are too few for these groups: set `nodes`"
+        else:
             message = (
-                f"{selector!r} cuts no link: there is no node on the other side of the partition"
+                f"{target.encode()!r} cuts no link: there is no node on the other side of the "
+                "partition"
             )
-            if option == target.GROUPS:
-                message = f"the {len(all_nodes)} nodes are too few for these groups: set `nodes`"
-            yield OptionError(target_path, message, OptionCode.CONFLICT)
+        target_path = first.path[:1] if rest or isinstance(target, GrudgeTarget) else first.path
+        yield OptionError((*path, *target_path), message, OptionCode.CONFLICT)
 
 
 def _check_target_service(
@@ -483,25 +470,20 @@ def _check_target_service(
 
 
 def _check_group_size(
-    path: OptionPath, group: Sequence[str], system: System
+    path: OptionPath, group: TargetNames, system: System
 ) -> Iterator[OptionError]:
     """Yield an error if a group, such as [follower, follower], needs more nodes than exist."""
-    from weaklink.nemesis.target import split_service
-
     all_nodes = all_node_ids(system)
-    for qualified, count in Counter(group).items():
-        service, selector = split_service(qualified)
-        nodes = system.services.get(service, all_nodes) if service else system.nodes
-        if selector == "manager":
+    for name, count in Counter(group).items():
+        nodes = system.services.get(name.service, all_nodes) if name.service else system.nodes
+        if name.word == "manager":
             max_count = len(all_nodes)
-        elif selector == "follower":
+        elif name.word == "follower":
             max_count = len(nodes) - 1
         else:
             max_count = len(nodes)
         if count > max(1, max_count):
-            message = (
-                f"{qualified} is named {count} times, but there are at most {max_count} such nodes"
-            )
+            message = f"{name} is named {count} times, but there are at most {max_count} such nodes"
             yield OptionError(path, message, OptionCode.CONFLICT)
 
 

@@ -10,12 +10,12 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis.description import FaultDescriber
 from weaklink.nemesis.options import FaultOptions
-from weaklink.nemesis.target import expand_services
 from weaklink.systems import get_system_traits
 
 
@@ -87,9 +87,10 @@ def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
             continue
         struct = options_type(factory)
         assert struct is not None and issubclass(struct, FaultOptions)
-        options = convert_options(struct, expand_services(fault.options, resolved.services or {}))
+        options = convert_options(struct, fault.options)
+        targets = parse_targets(fault.options, resolved.services or {})
         default_duration = factory(options).default_duration
-        for line in describer.describe(options, default_duration):
+        for line in describer.describe(options, targets, default_duration):
             yield f"  {line}"
     yield "Roles and random nodes are chosen at the start of each injection."
     yield f"At {format_duration(plan.time_limit)}, all faults are healed."

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.contracts.nemesis import CLIENTS, TRIGGER_NODE
 from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.targets import OTHERS, TOGETHER
 from weaklink.harness.injection.triggers import END_SUFFIX, MEMBER_ADDED, candidate_triggers
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import (
@@ -30,7 +31,6 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     RECONFIGURATIONS,
     list_leading_roles,
 )
-from weaklink.nemesis.target import OTHERS, TOGETHER
 
 CHAIN_FAULTS = frozenset({"partition", "kill"})  # A system must tolerate these.
 MAX_CHAINS = 10  # Per run.

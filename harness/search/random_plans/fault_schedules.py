@@ -19,6 +19,7 @@ from weaklink.harness.contracts.nemesis import (
     get_declared_name,
 )
 from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.contracts.targets import ONE_OF, to_explicit_form
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
@@ -37,7 +38,6 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     is_reusable,
     sample_declared_fault,
 )
-from weaklink.nemesis.target import ONE_OF, to_explicit_form
 
 # Sampled more often than the others.
 FAVORED_KINDS = ("partition", "partition", "kill", "membership")

@@ -21,6 +21,7 @@ from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE, get_declared_name
+from weaklink.harness.contracts.targets import TOGETHER
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
@@ -41,7 +42,6 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_maintenance_tasks,
     sample_declared_fault,
 )
-from weaklink.nemesis.target import TOGETHER
 
 STRATEGY_SHARE = 0.4  # Of the run's time, like the next one.
 ENDING_SHARE = 0.25

@@ -4,26 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.contracts.fault_tolerance import FaultLimit
-from weaklink.harness.contracts.nemesis import (
-    COUNT_TARGETS,
-    QUORUM_SAFE,
-    ROLE_TARGETS,
-    get_declared_name,
-)
+from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.contracts.targets import (
+    TARGET_KEYS,
+    NameKind,
+    NodeSetTarget,
+    Target,
+    TargetName,
+    TargetNames,
+    dump_targets,
+    name_nodes,
+    parse_targets,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
-from weaklink.nemesis.target import ONE_OF, has_form
 
 MIN_SIZE_WITH_MINORITY = 3
 SHARD_WEIGHT = 6  # Shards hold the data and the open transactions, so they get most faults.
-_PARTITION_SHAPES = ("one-way", "bridge", "majorities-ring")
+_RELATIVE_KINDS = (NameKind.ROLE, NameKind.COUNT, NameKind.PRIMARIES, NameKind.SHAPE)
 _NETEM_OPTIONS = ("duplicate", "duplicate_delay", "reorder")  # Many kernels lack netem.
 
 
@@ -43,25 +47,25 @@ class ReplicaGroup(Struct, frozen=True):
     victim: NodeId
     weight: int = 1
 
-    def qualify(self, targets: Any) -> Any:
-        """Return `targets`, in any of its forms, with its roles and counts limited to this group.
+    def qualify(self, targets: Sequence[Target]) -> tuple[Target, ...]:
+        """Return `targets` with their roles and counts limited to this group.
 
-        >>> ReplicaGroup("db", ("db1", "db2"), "db1").qualify({"one_of": ["leader", "db2"]})
-        {'one_of': ['db.leader', 'db2']}
+        >>> targets = parse_targets({"targets": {"one_of": ["leader", "db2"]}})
+        >>> dump_targets(ReplicaGroup("db", ("db1", "db2"), "db1").qualify(targets))
+        {'targets': {'one_of': ['db.leader', 'db2']}}
         """
-        if len(self.nodes) == 1 and has_form(targets, ONE_OF):
-            return self.nodes[0]
-        if isinstance(targets, dict):
-            return {key: self.qualify(entries) for key, entries in targets.items()}
-        if isinstance(targets, list):
-            return [self.qualify(entry) for entry in targets]
-        if targets not in (*ROLE_TARGETS, *COUNT_TARGETS, QUORUM_SAFE, *_PARTITION_SHAPES):
-            return targets
+        if len(self.nodes) == 1 and len(targets) > 1:
+            return (NodeSetTarget(name_nodes(self.nodes)),)
+        return tuple(target.substitute(self._qualify_name) for target in targets)
+
+    def _qualify_name(self, name: TargetName) -> TargetNames:
+        if name.service or name.kind not in _RELATIVE_KINDS:
+            return (name,)
         if len(self.nodes) == 1:
-            return self.nodes[0]
-        if not self.service:
-            return targets
-        return f"{self.service}.{'one' if targets in _PARTITION_SHAPES else targets}"
+            return name_nodes(self.nodes)
+        if self.service and name.kind is NameKind.SHAPE:
+            return (TargetName(NameKind.COUNT, "one", self.service),)
+        return (TargetName(name.kind, name.word, self.service),)
 
 
 def list_replica_groups(system: System, rng: Random) -> list[ReplicaGroup]:
@@ -84,9 +88,11 @@ def fit_fault(
         return None
 
     options = dict(fault.options)
-    for key in ("targets", "groups", "links"):
-        if key in options:
-            options[key] = group.qualify(options[key])
+    if options.keys() & TARGET_KEYS:
+        targets = parse_targets(options)
+        qualified = group.qualify(targets)
+        if qualified != targets:
+            options |= dump_targets(qualified)
     if limit.minority_only or name in DISK_LOSSES:
         if len(group.nodes) < MIN_SIZE_WITH_MINORITY or options.keys() & {"groups", "links"}:
             return None

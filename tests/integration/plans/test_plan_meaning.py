@@ -23,6 +23,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError, PlanWarning
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.nemesis import ClusterView, Role
+from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
@@ -170,7 +171,9 @@ def test_partition_resolves_roles_and_directions(
     roles = {"n1": Role("head", 1), "n3": Role("tail", 1)}
     view = ClusterView(nodes, (), frozenset(nodes), frozenset(), roles)
     parsed = PartitionOptions(**options)
-    start = invoke("start-partition", {"package": "p", "targets": parsed.effective_targets()})
+    start = invoke(
+        "start-partition", {"package": "p", "targets": parse_targets(options)[0].encode()}
+    )
     actions = partition_fault(parsed).nemesis.plan_actions(start, view, Random(0))
     assert {link for action in actions for link in action.links} == dropped
 

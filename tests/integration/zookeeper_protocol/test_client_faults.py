@@ -133,6 +133,17 @@ def test_isolated_node_does_not_count_as_the_leader(cluster: Cluster) -> None:
         assert cluster.leader() != old
 
 
+def test_fault_may_target_roles_and_counts(cluster: Cluster) -> None:
+    with cluster.pause("follower", "follower") as fault:
+        assert fault.evidence == {"paused": 2}
+        with cluster.pause("all") as rest:
+            assert rest.evidence == {"paused": len(cluster.nodes) - 2}
+            with pytest.raises(FaultError, match="no eligible node"):
+                cluster.pause("one")
+    with pytest.raises(FaultError, match="unknown name 'tail'"):
+        cluster.kill("tail")
+
+
 def test_malformed_input_closes_only_its_connection(cluster: Cluster) -> None:
     address = cluster.url(cluster.leader())
     with closing(WireSession(address)) as bystander:

@@ -16,11 +16,14 @@ from tests.support.fakes.nemesis_cluster import (
 from tests.support.options import option_errors
 from tests.support.oracles.link_selection import generate_selection, list_affected_links
 from tests.support.seeds import Seeds
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.nemesis import CLIENTS, Role
+from weaklink.harness.contracts.targets import PARTITION_SHAPES, dump_targets
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.actions import RoleTracker
-from weaklink.nemesis.links import PARTITION_SHAPES
-from weaklink.nemesis.target import expand_services
+from weaklink.harness.injection.triggers import ScheduleOptions
+from weaklink.nemesis.target_validation import TargetScope
+from weaklink.nemesis.trigger_selection import build_triggers
 
 ROLES = {"n2": Role("head", 1), "n3": Role("tail", 1)}
 NODE_OF = {"n1": "n1", "head": "n2", "tail": "n3", "n4": "n4", "m1": "m1"}
@@ -89,10 +92,12 @@ def test_change_of_role_fires_only_at_the_selected_node() -> None:
 
 
 def test_trigger_may_name_a_service() -> None:
-    expanded = expand_services(
-        {"trigger": ["leader", {"logs": "db", "targets": "db"}]}, {"db": ["db1"]}
+    schedule = convert_options(
+        ScheduleOptions, {"trigger": ["leader", {"logs": "db", "targets": "db"}]}
     )
-    assert expanded == {"trigger": ["leader", {"logs": "db", "targets": "db.all"}]}
+    _, (trigger,) = build_triggers(schedule, "kill", TargetScope({"db": ["db1"]}))
+    assert trigger.event == "logs db"
+    assert dump_targets(trigger.targets) == {"targets": "db.all"}
 
 
 @pytest.mark.parametrize(

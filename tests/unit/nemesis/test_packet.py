@@ -47,7 +47,10 @@ def test_delay_covers_all_links_of_target_in_both_directions():
 )
 def test_report_bounds_the_delay_between_nodes_only_if_messages_arrive(effects, source, expected):
     fault = make_nemesis(effects, links=[(source, "n1")])
-    assert FakeFaultCluster(3).inject_fault(fault, "start-packet").max_link_delay == expected
+    assert (
+        FakeFaultCluster(3).inject_fault(fault, "start-packet", f"{source} - n1").max_link_delay
+        == expected
+    )
 
 
 def test_client_links_can_be_excluded():

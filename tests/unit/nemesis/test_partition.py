@@ -57,7 +57,12 @@ def test_one_isolates_one(n, seed):
     assert {1, n - 1} == {len(side) for side in connected_components(cluster, links)}
 
 
-@given(sizes, seeds, st.sampled_from(["majority", "minority"]))
+def test_majority_of_two_nodes_has_no_other_side():
+    assert not start_partition("majority", 2)[1]
+    assert start_partition("minority", 2)[1]
+
+
+@given(sizes.filter(lambda size: size > 2), seeds, st.sampled_from(["majority", "minority"]))
 def test_majority_and_minority_are_separated(n, seed, target):
     cluster, links, _ = start_partition(target, n, seed=seed)
     small, large = connected_components(cluster, links)

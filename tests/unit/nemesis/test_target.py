@@ -6,12 +6,23 @@ from random import Random
 
 import pytest
 
-from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
+from tests.support.fakes.nemesis_cluster import (
+    FakeFaultCluster,
+    make_fault_package,
+    run_fault_packages,
+)
 from tests.support.options import option_errors
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.nemesis import ClusterView, Role
+from weaklink.harness.contracts.targets import (
+    decode_target,
+    dump_targets,
+    parse_name,
+    parse_targets,
+)
+from weaklink.harness.injection.target_resolution import explain_no_match, resolve_nodes
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.nemesis import target
+from weaklink.nemesis.injections import cycle_targets
 
 CHAIN_ROLES = {
     "n1": Role("head", 4),
@@ -21,9 +32,18 @@ CHAIN_ROLES = {
 }
 
 
+def select(written, view, rng, eligible=None):
+    names = decode_target({"targets": written}).names
+    return resolve_nodes(names, view, rng, eligible.__contains__ if eligible else None)
+
+
+def list_alternatives(written):
+    return [target.encode() for target in parse_targets({"targets": written})]
+
+
 def resolve_target(selector, nodes=5, roles=None, managers=0, seed=1, eligible=None):
     view = FakeFaultCluster(nodes, managers, roles).view()
-    return target.resolve_nodes(selector, view, Random(seed), eligible)
+    return select(selector, view, Random(seed), eligible)
 
 
 @pytest.mark.parametrize(
@@ -80,20 +100,20 @@ def test_vacant_role_selects_no_node():
 def test_role_of_down_node_is_ignored():
     cluster = FakeFaultCluster(3, roles=CHAIN_ROLES)
     cluster.up.discard("n1")
-    assert target.resolve_nodes("head", cluster.view(), Random(1)) == ()
+    assert select("head", cluster.view(), Random(1)) == ()
 
 
 def test_node_list_is_one_target_and_selector_list_is_alternatives():
-    assert target.list_alternatives(["n3", "n1"]) == [["n3", "n1"]]
-    assert target.list_alternatives(["one", "n3", ["n1", "n2"]]) == ["one", "n3", ["n1", "n2"]]
+    assert list_alternatives(["n3", "n1"]) == [["n3", "n1"]]
+    assert list_alternatives(["one", "n3", ["n1", "n2"]]) == ["one", "n3", ["n1", "n2"]]
     assert resolve_target(["n3", "n1"]) == ("n1", "n3")
 
 
 def test_all_alternatives_are_used_before_any_repeats():
     selectors = ["one", "majority", "leader", "bridge"]
-    draws = target.cycle_targets(selectors, Random(3))
+    draws = cycle_targets(parse_targets({"targets": selectors}), Random(3))
     for _ in range(5):
-        assert sorted(next(draws) for _ in selectors) == sorted(selectors)
+        assert sorted(next(draws).encode() for _ in selectors) == sorted(selectors)
 
 
 @pytest.mark.parametrize(
@@ -135,7 +155,7 @@ def test_role_in_several_groups_selects_among_newest_of_each() -> None:
     }
     view = FakeFaultCluster(4, roles=roles).view()
     assert view.nodes_with_role("head") == ("n2", "n3")
-    selected = {target.resolve_nodes("head", view, Random(seed)) for seed in range(20)}
+    selected = {select("head", view, Random(seed)) for seed in range(20)}
     assert selected == {("n2",), ("n3",)}
 
 
@@ -144,11 +164,11 @@ def test_target_within_a_service_is_counted_among_its_nodes():
     all_nodes = frozenset(node for service_nodes in nodes.values() for node in service_nodes)
     roles = {"db2": Role("leader", 3)}
     view = ClusterView(nodes["api"], nodes["db"], all_nodes, frozenset(), roles, services=nodes)
-    assert target.split_service("db.majority") == ("db", "majority")
+    assert len(select("db.majority", view, Random(1))) == 2
     service_view = view.for_service("db")
-    assert len(target.resolve_nodes("majority", service_view, Random(1))) == 2
-    assert target.resolve_nodes("all", service_view, Random(1)) == nodes["db"]
-    assert target.resolve_nodes("leader", service_view, Random(1)) == ("db2",)
+    assert len(select("majority", service_view, Random(1))) == 2
+    assert select("all", service_view, Random(1)) == nodes["db"]
+    assert select("leader", service_view, Random(1)) == ("db2",)
     assert set(service_view.managers) == set(nodes["api"])
 
 
@@ -159,10 +179,9 @@ def test_leader_target_is_scoped_to_its_service() -> None:
         nodes["api"], nodes["db"], frozenset(roles), frozenset(), roles, services=nodes
     )
     for name, service_nodes in nodes.items():
-        assert {
-            target.resolve_nodes("leader", view.for_service(name), Random(seed))
-            for seed in range(9)
-        } == {service_nodes}
+        assert {select("leader", view.for_service(name), Random(seed)) for seed in range(9)} == {
+            service_nodes
+        }
 
 
 @pytest.mark.parametrize(
@@ -177,9 +196,9 @@ def test_leader_target_is_scoped_to_its_service() -> None:
     ],
 )
 def test_repeated_and_nested_selectors_select_distinct_nodes(targets, leaders, others):
-    assert not list(target.find_errors(targets))
+    make_fault_package("kill", targets=targets)
     roles = {"n1": Role("leader", 1)}
-    selected = [selector for selector in target.list_alternatives(targets) for _ in range(20)]
+    selected = [selector for selector in list_alternatives(targets) for _ in range(20)]
     resolved = [
         resolve_target(selector, 3, roles, seed=seed) for seed, selector in enumerate(selected)
     ]
@@ -192,7 +211,7 @@ def test_two_follower_targets_require_two_followers():
     roles = {"n1": Role("leader", 1)}
     assert resolve_target(two_followers, 2, roles) == ()
     assert (
-        target.explain_no_match(two_followers)
+        explain_no_match(list(map(parse_name, two_followers)))
         == "there are too few nodes for follower and follower now"
     )
 
@@ -213,3 +232,44 @@ def test_ambiguous_or_unsatisfiable_target_lists_are_rejected(fault, targets, pa
     nemesis = [{"fault": fault, "targets": targets}]
     with pytest.raises(PlanError, match=pattern):
         load_plan({"system": "raft", "workload": "register", "nemesis": nemesis})
+
+
+def test_role_of_a_service_never_selects_a_node_of_another():
+    nodes = {"api": ("api1",), "db": ("db1",)}
+    roles = {"api1": Role("leader", 1)}
+    view = ClusterView(
+        nodes["api"], nodes["db"], frozenset({"api1", "db1"}), frozenset(), roles, services=nodes
+    )
+    assert select("db.leader", view, Random(1)) == ()
+    assert select("api.leader", view, Random(1)) == ("api1",)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"targets": {"one_of": ["db.leader", {"together": ["n1", "nodes(a)"]}, "bridge"]}},
+        {"targets": {"n1": ["n2", "clients"], "n2": []}},
+        {"groups": [["leader", "one"], ["others"]]},
+        {"links": [["db-1", "clients"], ["head", "tail"]]},
+    ],
+)
+def test_target_survives_a_plan_and_a_history(options):
+    targets = parse_targets(options)
+    assert dump_targets(targets) == options
+    assert tuple(decode_target({"targets": target.encode()}) for target in targets) == targets
+
+
+@pytest.mark.parametrize(
+    ("keys", "reason"),
+    [
+        ({"links": [["leader", "n1"]]}, "both ends of leader - n1 are the same node now"),
+        ({"links": [["n1", "n2"], ["tail", "n1"]]}, "no node has the role tail"),
+        ({"groups": ["leader", "n1"]}, "there are too few nodes for its groups now"),
+    ],
+)
+def test_network_fault_without_links_is_skipped_with_its_reason(keys, reason):
+    cluster = FakeFaultCluster(3, roles={"n1": Role("leader", 1)})
+    (_, report), *_ = run_fault_packages(
+        cluster, [make_fault_package("partition", at="1s", **keys)]
+    )
+    assert (report.reason, cluster.actions) == (reason, [])

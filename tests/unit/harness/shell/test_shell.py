@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from random import Random
 from typing import Any
 
 import pytest
@@ -18,6 +19,7 @@ from weaklink.harness.contracts.nemesis import (
     Role,
     StartNode,
 )
+from weaklink.harness.contracts.targets import TargetNames, parse_name
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import fail, invoke, ok
 from weaklink.harness.shell import fault_commands
@@ -58,8 +60,8 @@ def make_view(*, up: Sequence[NodeId] = NODES, paused: Sequence[NodeId] = ()) ->
     return ClusterView(NODES, (), frozenset(up), frozenset(paused), roles)
 
 
-def resolve_target(target: str) -> tuple[NodeId, ...]:
-    return ("n2",) if target == "leader" else (target,)
+def names(text: str) -> TargetNames:
+    return tuple(map(parse_name, text.split()))
 
 
 @pytest.mark.parametrize(
@@ -68,11 +70,11 @@ def resolve_target(target: str) -> tuple[NodeId, ...]:
         ("read x", RequestCommand(ShellRequest("read", key="x"))),
         ('  write x "a b"  ', RequestCommand(ShellRequest("write", "a b", "x"))),
         ("use n2", UseCommand("n2")),
-        ("kill leader n1", NodeFaultCommand("kill", ("leader", "n1"))),
+        ("kill leader n1", NodeFaultCommand("kill", names("leader n1"))),
         ("start", NodeFaultCommand("start", ())),
-        ("partition n3|n1 n2", PartitionCommand((("n3",), ("n1", "n2")))),
-        ('partition "n3 | n1, n2"', PartitionCommand((("n3",), ("n1", "n2")))),
-        ("partition leader", PartitionCommand((("leader",),))),
+        ("partition n3|n1 n2", PartitionCommand((names("n3"), names("n1 n2")))),
+        ('partition "n3 | n1, n2"', PartitionCommand((names("n3"), names("n1 n2")))),
+        ("partition leader", PartitionCommand((names("leader"),))),
         ("heal", HealCommand()),
         ("status", NodesCommand()),
         ("nodes", NodesCommand()),
@@ -124,24 +126,24 @@ def test_help_has_every_command() -> None:
 
 def test_kill_resolves_roles_and_targets_each_node_once() -> None:
     actions = fault_commands.build_node_actions(
-        parse_line("kill leader n2 n3"), make_view(), resolve_target
+        parse_line("kill leader n2 n3"), make_view(), Random(0)
     )
     assert actions == [("n2", KillNode("n2")), ("n3", KillNode("n3"))]
 
 
 def test_start_and_resume_default_to_all_affected_nodes() -> None:
     cluster = make_view(up=("n2", "n3"), paused=("n3",))
-    assert fault_commands.build_node_actions(parse_line("start"), cluster, resolve_target) == [
+    assert fault_commands.build_node_actions(parse_line("start"), cluster, Random(0)) == [
         ("n1", StartNode("n1"))
     ]
-    assert fault_commands.build_node_actions(parse_line("resume"), cluster, resolve_target) == [
+    assert fault_commands.build_node_actions(parse_line("resume"), cluster, Random(0)) == [
         ("n3", ResumeNode("n3"))
     ]
 
 
 def test_partition_cuts_both_directions_between_groups_and_nothing_else() -> None:
     sides = fault_commands.resolve_partition(
-        parse_line("partition n3|n1 n2").groups, make_view(), resolve_target
+        parse_line("partition n3|n1 n2").groups, make_view(), Random(0)
     )
     links = {("n3", "n1"), ("n3", "n2"), ("n1", "n3"), ("n2", "n3")}
     action = fault_commands.build_partition_action(sides)
@@ -151,15 +153,25 @@ def test_partition_cuts_both_directions_between_groups_and_nothing_else() -> Non
 
 
 def test_partition_with_one_group_isolates_it() -> None:
-    assert fault_commands.resolve_partition((("leader",),), make_view(), resolve_target) == [
+    assert fault_commands.resolve_partition((names("leader"),), make_view(), Random(0)) == [
         ("n2",),
         ("n1", "n3"),
     ]
 
 
+def test_roles_and_counts_select_different_nodes_as_in_a_plan() -> None:
+    for seed in range(10):
+        command = parse_line("kill follower follower")
+        actions = fault_commands.build_node_actions(command, make_view(), Random(seed))
+        assert [node for node, _ in actions] == ["n1", "n3"]
+        groups = parse_line("partition majority|leader").groups
+        sides = fault_commands.resolve_partition(groups, make_view(), Random(seed))
+        assert sides == [("n1", "n3"), ("n2",)]
+
+
 def test_node_named_in_two_groups_belongs_to_the_first() -> None:
     assert fault_commands.resolve_partition(
-        (("leader",), ("n1", "n2")), make_view(), resolve_target
+        (names("leader"), names("n1 n2")), make_view(), Random(0)
     ) == [("n2",), ("n1",)]
 
 

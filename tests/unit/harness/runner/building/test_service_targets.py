@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.contracts.targets import dump_targets, parse_targets
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.nemesis.target import expand_services
 
 WORKER = {"command": ["python3", "worker.py", "{queue}"], "replicas": 2}
 
@@ -54,5 +54,5 @@ def test_upgrade_is_validated_for_each_targeted_service() -> None:
 
 def test_grudge_may_name_services() -> None:
     services = {"api": ["api1", "api2"], "db": ["db1"]}
-    expanded = expand_services({"targets": {"api": ["db"], "api2": ["clients"]}}, services)
-    assert expanded == {"targets": {"api1": ["db1"], "api2": ["db1", "clients"]}}
+    expanded = parse_targets({"targets": {"api": ["db"], "api2": ["clients"]}}, services)
+    assert dump_targets(expanded) == {"targets": {"api1": ["db1"], "api2": ["db1", "clients"]}}
