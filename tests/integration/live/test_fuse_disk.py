@@ -92,6 +92,22 @@ def test_power_failure_keeps_only_synced_data(disk: FuseDiskMount) -> None:
     assert (disk.data_dir / "log").read_bytes() == b"first"
 
 
+def test_sparse_file_stays_sparse_through_syncs_and_a_power_failure(disk: FuseDiskMount) -> None:
+    path = disk.data_dir / "device"
+    write(path, b"erased", offset=1 << 20, sync=True)
+    os.truncate(path, 0)
+    offsets = range(0, 200 << 20, 2 << 20)  # More ranges than the file system keeps apart.
+    for offset in offsets:
+        write(path, b"kept", offset=offset, sync=offset == offsets[-1])
+    write(path, b"lost", sync=False)
+    assert disk.power_fail()["files"] == 1
+    with path.open("rb") as file:
+        assert {os.pread(file.fileno(), 4, offset) for offset in offsets} == {b"kept"}
+        assert os.pread(file.fileno(), 6, 1 << 20) == bytes(6)
+    for copy in (path, disk.node_dir / SYNCED_DIR / path.name):
+        assert copy.stat().st_blocks * 512 < copy.stat().st_size / 10
+
+
 def test_power_failure_tolerates_sockets_and_pipes(disk: FuseDiskMount) -> None:
     os.mkfifo(disk.data_dir / "pipe")
     with socket.socket(socket.AF_UNIX) as server:

@@ -6,15 +6,21 @@ few system calls, because after each one, this thread competes with the event lo
 
 from __future__ import annotations
 
-import errno
 import os
 import shutil
 import stat
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from math import ceil
 from pathlib import Path
 
+from weaklink.harness.drivers.live.disks.sparse_files import (
+    CHUNK_BYTES,
+    copy_file,
+    iter_data_ranges,
+)
+
 SECTOR_BYTES = 512  # The unit that a disk writes atomically.
-COMPARE_CHUNK_BYTES = 1 << 20
 EMPTY_FILE = Path(os.devnull)
 
 
@@ -44,28 +50,18 @@ def apply_power_loss(
     for name in current_names | synced_names:
         current_path = current_dir / name if name in current_names else EMPTY_FILE
         synced_path = synced_dir / name if name in synced_names else EMPTY_FILE
-        # The common case. Avoid loading large files.
         if have_same_contents(synced_path, current_path):
             if synced_path.stat().st_size > 0:
                 synced_files += 1
             continue
 
-        surviving = synced_path.read_bytes()
-        current = current_path.read_bytes()
-        length = max(len(current), len(surviving))
         # The files differ only in trailing zeros, such as preallocated space.
-        if current.ljust(length, b"\0") == surviving.ljust(length, b"\0"):
+        if not any(_iter_changes(current_path, synced_path)):
             continue
-        if (
-            torn
-            and synced_path != EMPTY_FILE
-            and (partial := _tear_contents(current, surviving, fraction))
-        ):
-            synced_path.write_bytes(partial)
-            surviving = partial
+        if torn and synced_path != EMPTY_FILE and _tear_file(current_path, synced_path, fraction):
             torn_files += 1
         lost_files += 1
-        lost_bytes += max(0, len(current) - len(surviving))
+        lost_bytes += max(0, current_path.stat().st_size - synced_path.stat().st_size)
 
     extra = {"torn": torn_files, "synced": synced_files}
     return {
@@ -95,9 +91,17 @@ def restore_directory(source: Path, target: Path) -> None:
 
     for name in missing:
         if stat.S_ISDIR((source / name).lstat().st_mode):
-            shutil.copytree(source / name, target / name, symlinks=True)
+            shutil.copytree(source / name, target / name, symlinks=True, copy_function=_copy_entry)
         else:
-            shutil.copy2(source / name, target / name, follow_symlinks=False)
+            _copy_entry(source / name, target / name)
+
+
+def _copy_entry(source: str | Path, target: str | Path) -> None:
+    if stat.S_ISREG(os.lstat(source).st_mode):
+        copy_file(source, target)
+        shutil.copystat(source, target)
+    else:
+        shutil.copy2(source, target, follow_symlinks=False)
 
 
 def list_regular_files(directory: Path) -> set[str]:
@@ -116,45 +120,57 @@ def list_regular_files(directory: Path) -> set[str]:
     return names
 
 
-def _tear_contents(current: bytes, synced: bytes, fraction: float) -> bytes:
-    """Return a file's contents after a torn write: a prefix of `current`, then `synced`.
+def _tear_file(current: Path, synced: Path, fraction: float) -> bool:
+    """Apply the first part of a file's unsynced changes to its synced copy, as a torn write does.
 
-    The prefix ends at a sector boundary inside the unsynced changes, and `fraction` (0 to 1)
-    selects which one. Returns b"" if there is no such boundary.
+    That part ends at a sector boundary inside the changes, and `fraction` (0 to 1) selects which
+    one. Returns False if there is no such boundary.
     """
-    padded = synced.ljust(len(current), b"\0")
-    boundaries = [
-        boundary
-        for boundary in range(SECTOR_BYTES, len(current), SECTOR_BYTES)
-        if current[boundary - 1] != padded[boundary - 1] and current[boundary] != padded[boundary]
-    ]
+    size = current.stat().st_size
+    boundaries = []
+    changed_until = -1  # The end of the latest sector whose last byte has changed.
+    for offset, new, old in _iter_changes(current, synced):
+        for start in range(0, min(len(new), size - offset), SECTOR_BYTES):
+            end = start + SECTOR_BYTES
+            if changed_until == offset + start and new[start] != old[start]:
+                boundaries.append(offset + start)
+            if new[end - 1] != old[end - 1]:
+                changed_until = offset + end
     if not boundaries:
-        return b""
+        return False
+
     boundary = boundaries[int(fraction * len(boundaries))]
-    return current[:boundary] + synced[boundary:]
+    with synced.open("r+b") as file:
+        for offset, new, _ in _iter_changes(current, synced):
+            if offset >= boundary:
+                break
+            file.seek(offset)
+            file.write(new[: boundary - offset])
+    return True
 
 
 def have_same_contents(first: Path, second: Path) -> bool:
     """Return whether two regular files have the same bytes."""
+    return first.stat().st_size == second.stat().st_size and not any(_iter_changes(first, second))
+
+
+def _iter_changes(first: Path, second: Path) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield the offset and both contents of each chunk in which two files differ.
+
+    The shorter file counts as padded with zeros. Chunks start at sector boundaries.
+    """
     with ExitStack() as stack:
         first_fd = os.open(first, os.O_RDONLY)
         stack.callback(os.close, first_fd)
         second_fd = os.open(second, os.O_RDONLY)
         stack.callback(os.close, second_fd)
         offset = 0
-        while True:
-            data = os.pread(first_fd, COMPARE_CHUNK_BYTES, offset)
-            if data != os.pread(second_fd, COMPARE_CHUNK_BYTES, offset):
-                return False
-            if len(data) < COMPARE_CHUNK_BYTES:
-                return True
-            offset += len(data)
-            offset = min(_skip_hole(first_fd, offset), _skip_hole(second_fd, offset))
-
-
-def _skip_hole(fd: int, offset: int) -> int:
-    """Return where the next data starts, or else the file's size. Preallocated logs are sparse."""
-    try:
-        return os.lseek(fd, offset, os.SEEK_DATA)
-    except OSError as error:
-        return os.fstat(fd).st_size if error.errno == errno.ENXIO else offset
+        for start, end in sorted([*iter_data_ranges(first_fd), *iter_data_ranges(second_fd)]):
+            offset = max(offset, start - start % SECTOR_BYTES)
+            while offset < end:
+                length = min(CHUNK_BYTES, ceil((end - offset) / SECTOR_BYTES) * SECTOR_BYTES)
+                first_data = os.pread(first_fd, length, offset).ljust(length, b"\0")
+                second_data = os.pread(second_fd, length, offset).ljust(length, b"\0")
+                if first_data != second_data:
+                    yield offset, first_data, second_data
+                offset += length

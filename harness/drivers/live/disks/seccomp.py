@@ -26,6 +26,7 @@ from fcntl import ioctl
 from pathlib import Path
 from typing import NamedTuple
 
+from weaklink.harness.drivers.live.disks.sparse_files import copy_contents, copy_file
 from weaklink.harness.drivers.live.hosts import libc
 from weaklink.harness.drivers.live.hosts.slow_calls import slow_call
 
@@ -70,7 +71,6 @@ NOTIF_RECV = 0xC0502100
 NOTIF_SEND = 0xC0182101
 NOTIF_ADDFD = 0x40182103
 AT_FDCWD = 0xFFFFFF9C  # -100 as an unsigned 32-bit integer.
-COPY_CHUNK_BYTES = 1 << 20
 
 BpfInstruction = tuple[int, int, int, int]  # Opcode, jump if true, jump if false, operand.
 
@@ -216,7 +216,7 @@ def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -
         snapshot = synced_dir / str(os.stat(source).st_ino)
         if snapshot.with_suffix(WRITE_THROUGH_SUFFIX).exists():
             snapshot = Path(source)
-        shutil.copyfile(snapshot if snapshot.exists() else os.devnull, target)
+        copy_file(snapshot if snapshot.exists() else os.devnull, target)
         shutil.copymode(source, target)
 
     shutil.copytree(data_dir, surviving_dir, symlinks=True, copy_function=copy_synced)
@@ -328,7 +328,7 @@ class SyncTracker:
         # Copy under a temporary name, because the node may be killed during the copy.
         temporary = self._synced_dir / "new"
         with temporary.open("wb") as file:
-            _copy_sparse(fd, file.fileno())
+            copy_contents(fd, file.fileno())
         temporary.replace(self._synced_dir / str(os.fstat(fd).st_ino))
         self._pin_inode(fd)
 
@@ -339,25 +339,6 @@ class SyncTracker:
         """
         if self._fd_by_inode.setdefault(os.fstat(fd).st_ino, fd) != fd:
             os.close(fd)
-
-
-def _copy_sparse(source_fd: int, target_fd: int) -> None:
-    """Copy a file, skipping its holes, since databases preallocate large logs."""
-    offset = 0
-    size = os.fstat(source_fd).st_size
-    os.truncate(target_fd, size)
-    while offset < size:
-        try:
-            offset = os.lseek(source_fd, offset, os.SEEK_DATA)
-        except OSError:  # No data after this offset.
-            return
-        end = os.lseek(source_fd, offset, os.SEEK_HOLE)
-        while offset < end and (
-            count := os.pwrite(
-                target_fd, os.pread(source_fd, min(end - offset, COPY_CHUNK_BYTES), offset), offset
-            )
-        ):
-            offset += count
 
 
 def _call_seccomp(*args: object) -> int:

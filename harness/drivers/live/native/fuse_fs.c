@@ -166,11 +166,28 @@ static int delay_sync(void) {
     return 0;
 }
 
-/* Copy the part of a range that is within the source file. */
+/* Return where the next data or hole of a file starts, or `limit` if that is earlier. */
+static off_t seek_before(int fd, off_t offset, int whence, off_t limit) {
+    off_t found = lseek(fd, offset, whence);
+    if (found == -1) return whence == SEEK_DATA && errno != ENXIO ? offset : limit;
+    return found < limit ? found : limit;
+}
+
+/* Copy the part of a range that is within the source file. A merged range can span gigabytes of a
+ * sparse file, so the holes that both files have are skipped. */
 static int copy_range(int source_fd, int target_fd, struct byte_range range) {
     static char buffer[1 << 16];
-    for (off_t offset = range.start; offset < range.end;) {
-        off_t remaining = range.end - offset;
+    for (off_t offset = range.start, data_end = offset; offset < range.end;) {
+        if (offset >= data_end && range.end - offset <= (off_t)sizeof buffer) {
+            data_end = range.end;
+        } else if (offset >= data_end) {
+            off_t source_data = seek_before(source_fd, offset, SEEK_DATA, range.end);
+            offset = seek_before(target_fd, offset, SEEK_DATA, source_data);
+            int data_fd = offset == source_data ? source_fd : target_fd;
+            data_end = seek_before(data_fd, offset, SEEK_HOLE, range.end);
+            if (data_end <= offset) data_end = range.end;
+        }
+        off_t remaining = data_end - offset;
         size_t length = remaining < (off_t)sizeof buffer ? (size_t)remaining : sizeof buffer;
         ssize_t bytes_read = pread(source_fd, buffer, length, offset);
         if (bytes_read <= 0) break;

@@ -11,9 +11,15 @@ from random import Random
 
 import pytest
 
+from tests.support.seeds import Seeds
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, WORK_DIR
-from weaklink.harness.drivers.live.disks import fuse
-from weaklink.harness.drivers.live.disks.power_loss import have_same_contents, restore_directory
+from weaklink.harness.drivers.live.disks import fuse, seccomp
+from weaklink.harness.drivers.live.disks.power_loss import (
+    SECTOR_BYTES,
+    apply_power_loss,
+    have_same_contents,
+    restore_directory,
+)
 from weaklink.harness.drivers.live.hosts.host import LocalCallMixin
 
 
@@ -81,3 +87,45 @@ def test_comparison_of_sparse_files_agrees_with_their_bytes(tmp_path: Path) -> N
             file.write(data)
     for first, second in product(paths, repeat=2):
         assert have_same_contents(first, second) == (first.read_bytes() == second.read_bytes())
+
+
+def write_sparse(path: Path, size: int, pieces: dict[int, bytes]) -> None:
+    path.parent.mkdir(exist_ok=True)
+    with path.open("wb") as file:
+        for offset, data in pieces.items():
+            os.pwrite(file.fileno(), data, offset)
+        file.truncate(size)
+
+
+def test_torn_sparse_file_has_a_prefix_of_its_changes(tmp_path: Path, seeds: Seeds) -> None:
+    for seed in seeds(20):
+        rng = Random(seed)
+        paths = [tmp_path / "current/file", tmp_path / "synced/file"]
+        for path in paths:
+            pieces = {rng.randrange(200_000): rng.randbytes(rng.randrange(3_000)) for _ in range(4)}
+            write_sparse(path, rng.randrange(200_000), pieces)
+        current, expected = (path.read_bytes() for path in paths)
+        old = expected.ljust(len(current), b"\0")
+        boundaries = [
+            at
+            for at in range(SECTOR_BYTES, len(current), SECTOR_BYTES)
+            if current[at - 1] != old[at - 1] and current[at] != old[at]
+        ]
+        fraction = rng.random()
+        if boundaries:
+            boundary = boundaries[int(fraction * len(boundaries))]
+            expected = current[:boundary] + expected[boundary:]
+        apply_power_loss(paths[0].parent, paths[1].parent, True, fraction)
+        assert paths[1].read_bytes() == expected
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("torn", [False, True])
+def test_sparse_file_stays_sparse_with_tracked_syncs(tmp_path: Path, torn: bool) -> None:
+    size = 256 << 20
+    path = tmp_path / seccomp.DATA_DIR / "device"
+    write_sparse(path, size, {0: b"kept", size // 2: b"lost" * 1_000})
+    write_sparse(tmp_path / seccomp.SYNCED_DIR / str(path.stat().st_ino), size, {0: b"kept"})
+    assert seccomp.discard_unsynced(str(tmp_path), torn)["files"] == 1
+    assert path.stat().st_size == size
+    assert path.stat().st_blocks * 512 < size / 10

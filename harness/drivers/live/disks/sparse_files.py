@@ -1,0 +1,43 @@
+"""Read and copy only the data of a file, since databases preallocate large files with holes."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+CHUNK_BYTES = 1 << 20
+_SMALL_FILE_BYTES = 1 << 16  # Reading such a file costs less than looking for its holes.
+
+
+def iter_data_ranges(fd: int) -> Iterator[tuple[int, int]]:
+    """Yield the start and the end of each range of a file that may hold something but zeros."""
+    size = os.fstat(fd).st_size
+    if size <= _SMALL_FILE_BYTES:
+        yield 0, size
+        return
+    offset = 0
+    while offset < size:
+        try:
+            start = os.lseek(fd, offset, os.SEEK_DATA)
+            offset = os.lseek(fd, start, os.SEEK_HOLE)
+        except OSError as error:
+            if error.errno != errno.ENXIO:  # The file system cannot find holes.
+                yield offset, size
+            return
+        yield start, offset
+
+
+def copy_contents(source_fd: int, target_fd: int) -> None:
+    """Copy a file into an empty one, and keep its holes."""
+    os.truncate(target_fd, os.fstat(source_fd).st_size)
+    for offset, end in iter_data_ranges(source_fd):
+        while data := os.pread(source_fd, min(end - offset, CHUNK_BYTES), offset):
+            offset += os.pwrite(target_fd, data, offset)
+
+
+def copy_file(source: str | Path, target: str | Path) -> None:
+    """Copy a file's contents, and keep its holes."""
+    with open(source, "rb", buffering=0) as original, open(target, "wb", buffering=0) as copy:
+        copy_contents(original.fileno(), copy.fileno())
