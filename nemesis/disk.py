@@ -8,6 +8,7 @@ synced, and truncates the rest.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 
 from weaklink.harness.base.durations import MS, Nanos, format_duration
@@ -25,6 +26,7 @@ from weaklink.harness.contracts.nemesis import (
     KillNode,
     PowerFailure,
     SlowDisk,
+    StagedPlan,
     StartNode,
 )
 from weaklink.harness.history.node_state import NodeId
@@ -65,17 +67,17 @@ class DiskNemesis(NodeFaultNemesis):
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Inject the fault on the targets' disks, or heal all disks that it affects."""
         if op.f != self._start_f:
-            return self._heal(view)
+            heals = [HealDisk(node, self._disk_fault) for node in self._affected]
+            return StagedPlan(heals, self._restart_crashed)
         faulty = {node for node, fault in view.node_faults if fault == self._disk_fault}
         nodes, self.skip_reason = target.select_nodes(
             op, view, rng, lambda node: node in view.up - faulty
         )
         return [self._make_action(node) for node in nodes]
 
-    def _heal(self, view: ClusterView) -> ActionGenerator:
-        """Yield the actions that heal the disks, and restart nodes that crashed on a full disk."""
-        for node in self._affected:
-            result = yield HealDisk(node, self._disk_fault)
+    def _restart_crashed(self, heals: Sequence[ActionResult]) -> ActionGenerator:
+        """Yield the actions that restart the nodes that crashed on a full disk."""
+        for node, result in zip(self._affected, heals, strict=True):
             if result.evidence.get("ended"):
                 self._crashed = (*self._crashed, node)
         for node in self._crashed:
@@ -169,8 +171,9 @@ class CorruptionNemesis:
             return self._wipe_nemesis.plan_actions(op, view, rng)
         kills = self._kill_nemesis.plan_actions(op, view, rng)
         nodes = [action.node for action in kills if isinstance(action, KillNode)]
-        return self._corrupt(
-            nodes if self._last_record else self._limit_to_minority(nodes, view), view, rng
+        victims = nodes if self._last_record else self._limit_to_minority(nodes, view)
+        return StagedPlan(
+            [KillNode(node) for node in victims], partial(self._corrupt, victims, view, rng)
         )
 
     def _limit_to_minority(self, nodes: Sequence[NodeId], view: ClusterView) -> Sequence[NodeId]:
@@ -193,8 +196,10 @@ class CorruptionNemesis:
             )
         return replicas[: max(0, tolerated_failures)]
 
-    def _corrupt(self, nodes: Sequence[NodeId], view: ClusterView, rng: Random) -> ActionGenerator:
-        """Yield the actions that kill each node, corrupt a stored record, and restart it.
+    def _corrupt(
+        self, nodes: Sequence[NodeId], view: ClusterView, rng: Random, kills: Sequence[ActionResult]
+    ) -> ActionGenerator:
+        """Yield the actions that corrupt a stored record of each killed node, and restart it.
 
         With the `last_record` option, a corrupted node is not restarted here. The node stays down
         until the fault is healed.
@@ -203,8 +208,8 @@ class CorruptionNemesis:
         it the chain's last node.
         """
         removes_first = bool(self.required_operations) and _has_chains(view)
-        for node in nodes:
-            if not (yield KillNode(node)).applied:
+        for node, kill in zip(nodes, kills, strict=True):
+            if not kill.applied:
                 continue
             if removes_first and not (yield from self._wipe_nemesis.remove_member(node, view)):
                 yield StartNode(node)

@@ -7,6 +7,7 @@ knows neither the file's format nor a repair procedure, so the damage outlasts t
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import Annotated, Literal
 
@@ -21,6 +22,7 @@ from weaklink.harness.contracts.nemesis import (
     ClusterView,
     CorruptFile,
     KillNode,
+    StagedPlan,
     StartNode,
 )
 from weaklink.harness.contracts.system import System, all_node_ids
@@ -96,12 +98,15 @@ class FileCorruptionNemesis:
             else:
                 self._skip_reason = f"with {node}, more than a minority would be damaged"
         self.corrupted_nodes = self._damaged.union(nodes)
-        return self._corrupt({node: rng.getrandbits(32) for node in nodes})
+        seeds = {node: rng.getrandbits(32) for node in nodes}
+        return StagedPlan([KillNode(node) for node in seeds], partial(self._corrupt, seeds))
 
-    def _corrupt(self, seeds: Mapping[NodeId, int]) -> ActionGenerator:
+    def _corrupt(
+        self, seeds: Mapping[NodeId, int], kills: Sequence[ActionResult]
+    ) -> ActionGenerator:
         options = self._options
-        for node, seed in seeds.items():
-            if (yield KillNode(node)).applied:
+        for (node, seed), kill in zip(seeds.items(), kills, strict=True):
+            if kill.applied:
                 truncate = options.mode == "truncate"
                 yield CorruptFile(node, seed, options.files, options.bits or 1, truncate)
 

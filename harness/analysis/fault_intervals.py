@@ -57,6 +57,7 @@ class NemesisEvent(Struct, frozen=True):
         holds_for: The longest time for which the fault holds a message or a sync.
         absent: The programs that the package may have removed, and that have not joined again.
         is_unconfirmed: Whether a skipped fault sent a request whose outcome is unknown.
+        spread: A bound on the time between its effects on the first and the last of its nodes.
     """
 
     f: str
@@ -80,6 +81,7 @@ class NemesisEvent(Struct, frozen=True):
     holds_for: Nanos = 0
     absent: Sequence[str] = ()
     is_unconfirmed: bool = False
+    spread: Nanos = 0
 
     @property
     def name(self) -> str:
@@ -229,6 +231,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         groups=report.get("groups", ()) if "package" in request else (),
         absent=report.get("absent", ()) if "package" in request else (),
         is_unconfirmed=bool(report.get("is_unconfirmed")),
+        spread=report.get("spread", 0) if "package" in request else 0,
         holds_for=report.get("holds_for", 0) if "package" in request else 0,
     )
 

@@ -34,6 +34,7 @@ from weaklink.harness.contracts.nemesis import (
     DropLinks,
     HealLinks,
     ShapeLinks,
+    SimultaneousAction,
 )
 from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
@@ -211,7 +212,10 @@ class ProtocolFrontend:
 
     async def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Apply actions to the nodes and to the clients' connections, and return their results."""
-        results = await asyncio.gather(*map(self._apply_action, actions))
+        if all(isinstance(action, SimultaneousAction) for action in actions):
+            results = await self._environment.apply_actions(*actions)
+        else:
+            results = await asyncio.gather(*map(self._apply_action, actions))
         self._follow_nodes()
         await self.gateway.call(lambda: None)  # Wait until the ports have opened or closed.
         return results

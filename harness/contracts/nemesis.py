@@ -9,7 +9,7 @@ it carries evidence that the fault took effect.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Generator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from functools import lru_cache
 from random import Random
 from typing import Any, Protocol, get_args
@@ -372,6 +372,10 @@ Action = (
     | DropLinks | ShapeLinks | HealLinks | RunAdminOp | ClockAction | DiskAction
     | ExternalSystemAction
 )  # fmt: skip
+# Consecutive actions of these types on different nodes are applied together.
+SimultaneousAction = (
+    KillNode | PowerFailure | PauseNode | ResumeNode | ClockAction | SlowDisk | FillDisk | HealDisk
+)
 ALL_ACTIONS: frozenset[type] = frozenset(get_args(Action))
 EXTERNAL_SYSTEM_ACTIONS: frozenset[type] = frozenset(get_args(ExternalSystemAction))
 
@@ -413,6 +417,8 @@ class ActionResult(Struct, frozen=True):
         delay: How long the simulator postponed a kill, waiting for a `KILL_POINT`.
         is_starting: Whether a `StartNode` returned early, because the node may need another fault
             to heal first.
+        stopped_at: When the node stopped running, on the history's clock, if the driver froze it
+            together with others before it killed them.
     """
 
     applied: bool
@@ -420,6 +426,7 @@ class ActionResult(Struct, frozen=True):
     evidence: dict[str, Any] = {}
     delay: Nanos = 0
     is_starting: bool = False
+    stopped_at: Nanos | None = None
 
 
 class Role(Struct, frozen=True):
@@ -548,7 +555,19 @@ class TriggerFilter(Protocol):
         """Return whether the event is selected. `peer` is the other end of its message, or ""."""
 
 
-ActionPlan = Sequence[Action] | Generator[Action, ActionResult, None]
+class StagedPlan(Struct, frozen=True):
+    """Actions that hit several nodes together, followed by actions that depend on their results.
+
+    Attributes:
+        first: The actions that are known in advance.
+        then: Takes their results, and yields the other actions one at a time.
+    """
+
+    first: Sequence[Action]
+    then: Callable[[Sequence[ActionResult]], Generator[Action, ActionResult, None]]
+
+
+ActionPlan = Sequence[Action] | Generator[Action, ActionResult, None] | StagedPlan
 
 
 class Nemesis(Protocol):
@@ -648,6 +667,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         hold_expired: Whether that node was released because the fault took too long.
         absent: The programs that the package may have removed, and that have not joined again.
         is_unconfirmed: Whether a skipped fault sent a request whose outcome is unknown.
+        spread: For a fault that hit several nodes together, an upper bound on the time between its
+            effects on the first and the last of them, in nanoseconds.
     """
 
     fault: str
@@ -668,6 +689,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     hold_expired: bool = False
     absent: tuple[NodeId, ...] = ()
     is_unconfirmed: bool = False
+    spread: Nanos = 0
 
 
 # Other names that a plan may use for a fault. Reports repeat the name that the plan used.

@@ -4,6 +4,7 @@ Only related work waits (see "Concurrent faults" in docs/reference/faults.md):
 
 - An operation is planned once the earlier ones that the nemesis calls related have completed.
 - An action is applied once no other action is in progress on its node, or on the network's rules.
+- Actions that hit several nodes together are applied once all those nodes are free.
 
 An action in progress never waits for another, so there are no deadlocks. A start that may depend on
 another fault returns early. Only the completion of its operation then waits for the node.
@@ -36,7 +37,9 @@ from weaklink.harness.contracts.nemesis import (
     Reconfigure,
     RunAdminOp,
     ShapeLinks,
+    SimultaneousAction,
     SlowDisk,
+    StagedPlan,
     StartNode,
     TerminateNode,
 )
@@ -45,6 +48,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 ResultCallback = Callable[[ActionResult], None]
+GroupApplier = Callable[[Sequence[Action], Sequence[ResultCallback]], None]
 StartWaiter = Callable[[Sequence[StartNode], Callable[[], None]], None]
 
 _NETWORK_RULES = "network rules"  # No node has this name.
@@ -55,6 +59,7 @@ class _ActionProgress(Struct, eq=False):
     action: Action
     has_started: bool = False
     result: ActionResult | None = None
+    group_began_at: Nanos | None = None  # Set if the action is applied together with others.
 
 
 class _PendingOperation(Struct, eq=False):
@@ -66,6 +71,7 @@ class _PendingOperation(Struct, eq=False):
         waiting_since: When the current wait for another operation began, if there is one.
         delay: The total length of the earlier waits.
         delayed_by: The package that the operation last waited for.
+        spread: The longest time from the start of a group of actions to the effect of one of them.
     """
 
     op: Op
@@ -74,19 +80,39 @@ class _PendingOperation(Struct, eq=False):
     waiting_since: Nanos | None = None
     delay: Nanos = 0
     delayed_by: str = ""
+    spread: Nanos = 0
 
     def list_due_steps(self) -> Sequence[_ActionProgress]:
         """Return the actions that are in progress or next. There are none after the last one."""
-        if isinstance(self.plan, Generator) and (not self.steps or self.steps[-1].result):
+        results = [step.result for step in self.steps if step.result is not None]
+        if len(results) == len(self.steps):
             with suppress(StopIteration):
-                result = self.steps[-1].result if self.steps else None
-                action = next(self.plan) if result is None else self.plan.send(result)
-                self.steps.append(_ActionProgress(action))
+                self._add_next_step(results)
 
         unfinished = [step for step in self.steps if step.result is None]
         # Nodes start together, because they may wait for each other.
-        only_starts = all(isinstance(step.action, StartNode) for step in self.steps)
-        return unfinished if only_starts else unfinished[:1]
+        if all(isinstance(step.action, StartNode) for step in self.steps):
+            return unfinished
+        in_progress = [step for step in unfinished if step.has_started]
+        return in_progress or _take_group(unfinished) or unfinished[:1]
+
+    def _add_next_step(self, results: Sequence[ActionResult]) -> None:
+        if isinstance(self.plan, StagedPlan):
+            self.plan = self.plan.then(results)
+            self.steps.append(_ActionProgress(next(self.plan)))
+        elif isinstance(self.plan, Generator):
+            action = self.plan.send(results[-1]) if results else next(self.plan)
+            self.steps.append(_ActionProgress(action))
+
+
+def _take_group(steps: Sequence[_ActionProgress]) -> list[_ActionProgress]:
+    """Return the first steps, as far as they are simultaneous actions on different nodes."""
+    by_node: dict[str, _ActionProgress] = {}
+    for step in steps:
+        if not isinstance(step.action, SimultaneousAction) or step.action.node in by_node:
+            break
+        by_node[step.action.node] = step
+    return list(by_node.values())
 
 
 class NemesisExecutor:
@@ -101,6 +127,8 @@ class NemesisExecutor:
         apply: Applies an action and returns its result. If the action takes time, it returns None
             and later passes the result to its second argument.
         on_completion: Receives the completion of each operation. It must not call `submit`.
+        apply_together: Applies actions on several nodes at once, and later passes each result to
+            its callback. By default, `apply` begins all of them before any has to finish.
         await_starts: Waits for starts that returned early, and then calls its second argument.
         on_action: Receives an operation and its action, when an action that takes time has begun.
     """
@@ -115,6 +143,7 @@ class NemesisExecutor:
         get_time: Callable[[], Nanos],
         apply: Callable[[Action, ResultCallback], ActionResult | None],
         on_completion: Callable[[Op], None],
+        apply_together: GroupApplier | None = None,
         await_starts: StartWaiter = lambda starts, on_done: on_done(),
         on_action: Callable[[Op, Action], None] = lambda op, action: None,
     ) -> None:
@@ -124,6 +153,7 @@ class NemesisExecutor:
         self._get_view = get_view
         self._get_time = get_time
         self._apply = apply
+        self._apply_together = apply_together
         self._on_completion = on_completion
         self._await_starts = await_starts
         self._on_action = on_action
@@ -148,18 +178,46 @@ class NemesisExecutor:
             self._plan(operation)
 
         while steps := operation.list_due_steps():
-            blocker = None
-            for step in steps:
-                if step.has_started:
-                    continue
-                if holder := self._holders.get(_get_resource(step.action)):
-                    blocker = holder
-                else:
-                    self._start_step(operation, step)
+            waiting = [step for step in steps if not step.has_started]
+            if len(_take_group(waiting)) > 1:
+                blocker = self._start_group(operation, waiting)
+            else:
+                blocker = self._start_each(operation, waiting)
             self._record_wait(operation, blocker)
             if any(step.result is None for step in steps):
                 return
         self._complete(operation)
+
+    def _start_each(
+        self, operation: _PendingOperation, steps: Sequence[_ActionProgress]
+    ) -> _PendingOperation | None:
+        """Start the steps that need not wait. Return an operation that another one waits for."""
+        blocker = None
+        for step in steps:
+            if holder := self._holders.get(_get_resource(step.action)):
+                blocker = holder
+            else:
+                self._start_step(operation, step)
+        return blocker
+
+    def _start_group(
+        self, operation: _PendingOperation, steps: Sequence[_ActionProgress]
+    ) -> _PendingOperation | None:
+        """Start all the steps, or else none of them and return the operation that they wait for."""
+        for step in steps:
+            if holder := self._holders.get(_get_resource(step.action)):
+                return holder
+        for step in steps:
+            step.group_began_at = self._get_time()
+        if self._apply_together is None:
+            return self._start_each(operation, steps)
+
+        admitted = [step for step in steps if self._admit(operation, step)]
+        callbacks = [partial(self._on_result, operation, step) for step in admitted]
+        self._apply_together([step.action for step in admitted], callbacks)
+        for step in admitted:
+            self._on_action(operation.op, step.action)
+        return None
 
     def _find_related(
         self, operation: _PendingOperation, others: Sequence[_PendingOperation]
@@ -188,17 +246,25 @@ class NemesisExecutor:
             self._get_view(), in_transition=in_transition, removed=self._guard.possibly_removed
         )
         operation.plan = self._nemesis.plan_actions(operation.op, view, self._rng)
-        if not isinstance(operation.plan, Generator):
+        if isinstance(operation.plan, StagedPlan):
+            operation.steps = [_ActionProgress(action) for action in operation.plan.first]
+        elif not isinstance(operation.plan, Generator):
             operation.steps = [_ActionProgress(action) for action in operation.plan]
 
-    def _start_step(self, operation: _PendingOperation, step: _ActionProgress) -> None:
+    def _admit(self, operation: _PendingOperation, step: _ActionProgress) -> bool:
+        """Mark a step as being in progress and return True, unless its action is rejected."""
         step.has_started = True
         step.result = self._reject(operation, step)
         if step.result is not None:
-            return
+            return False
         if resource := _get_resource(step.action):
             self._holders[resource] = operation
         self._guard.record_start(step.action)
+        return True
+
+    def _start_step(self, operation: _PendingOperation, step: _ActionProgress) -> None:
+        if not self._admit(operation, step):
+            return
         if result := self._apply(step.action, partial(self._on_result, operation, step)):
             self._finish_step(step, result)
         else:
@@ -234,6 +300,9 @@ class NemesisExecutor:
         self, operation: _PendingOperation, step: _ActionProgress, result: ActionResult
     ) -> None:
         self._finish_step(step, result)
+        if step.group_began_at is not None and result.applied:
+            effect_at = self._get_time() if result.stopped_at is None else result.stopped_at
+            operation.spread = max(operation.spread, effect_at - step.group_began_at)
         # This operation goes first, so that its consecutive actions on a node are not interrupted.
         self._advance(operation)
         waiters = [other for other in self._operations if other.waiting_since is not None]
@@ -247,11 +316,13 @@ class NemesisExecutor:
         results = [step.result for step in operation.steps if step.result is not None]
         completion = self._nemesis.complete_op(operation.op, actions, results)
 
-        delay = operation.delay + sum(result.delay for result in results)
+        delay = operation.delay + max((result.delay for result in results), default=0)
         if delay and isinstance(completion.value, dict):
             cause = operation.delayed_by if operation.delay else KILL_POINT
             lateness = {"delay": delay, "delayed_by": cause}
             completion = replace(completion, value=completion.value | lateness)
+        if operation.spread and isinstance(completion.value, dict):
+            completion = replace(completion, value=completion.value | {"spread": operation.spread})
         holds_for = max(map(_get_hold_time, actions, results), default=0)
         if holds_for and isinstance(completion.value, dict):
             completion = replace(completion, value=completion.value | {"holds_for": holds_for})

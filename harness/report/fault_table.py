@@ -96,6 +96,8 @@ def build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str
     state = FAULT_STATE_LABELS.get(event.state) or (
         "done" if event.completed_at is not None else "never completed"
     )
+    if event.spread:
+        state += f" on all its nodes within {format_duration(event.spread)}"
     if event.delay:
         state += f" ({event.lateness})"
     description = event.description

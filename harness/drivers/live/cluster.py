@@ -47,7 +47,7 @@ from weaklink.harness.drivers.live.backend_selection import select_hosts
 from weaklink.harness.drivers.live.catch_up import CatchUpTracker
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.file_watcher import FileWatcher
-from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.hosts.host import HostGroup, NativeProcess
 from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
@@ -326,6 +326,20 @@ class LiveCluster(ABC):
             await asyncio.gather(*(member.dump_stacks() for member in members))
 
     # Faults
+
+    async def freeze(self, nodes: Sequence[NodeId]) -> list[NodeId]:
+        """Stop the processes of nodes that are about to be killed, and return those that it did."""
+        frozen = []
+
+        async def freeze_member(member: ClusterMember) -> None:
+            if isinstance(member.process, NativeProcess):
+                with contextlib.suppress(InfrastructureError):  # The kill reports a lost host.
+                    await member.process.freeze()
+                    frozen.append(member.name)
+
+        members = [member for node, member in self._nodes.items() if node in nodes]
+        await asyncio.gather(*map(freeze_member, members))
+        return frozen
 
     async def terminate(self, node: NodeId, grace: Nanos) -> ActionResult:
         """Ask a node to shut down, and kill it if it is still running after `grace` ns."""

@@ -9,6 +9,8 @@ from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
@@ -20,6 +22,8 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     ClockAction,
     DropLinks,
+    KillNode,
+    PowerFailure,
     RunAdminOp,
     ShapeLinks,
     StartNode,
@@ -123,8 +127,19 @@ class LiveEnvironment:
         self.clients.close()
 
     async def apply_actions(self, *actions: Action) -> list[ActionResult]:
-        """Apply actions concurrently, skipping inapplicable ones, and return their results."""
-        return await asyncio.gather(*map(self.try_action, actions))
+        """Apply actions concurrently, skipping inapplicable ones, and return their results.
+
+        Nodes that are to be killed are all frozen first. None of them then sees another one die,
+        or acknowledges a write while another one's data is being discarded.
+        """
+        victims = [action.node for action in actions if isinstance(action, KillNode | PowerFailure)]
+        frozen = await self.cluster.freeze(victims) if len(victims) > 1 else []
+        frozen_at = self.clock.now()
+        results = await asyncio.gather(*map(self.try_action, actions))
+        for index, action in enumerate(actions):
+            if isinstance(action, KillNode | PowerFailure) and action.node in frozen:
+                results[index] = replace(results[index], stopped_at=frozen_at)
+        return results
 
     async def try_action(self, action: Action) -> ActionResult:
         """Apply a nemesis action if possible. Otherwise, return a result that says why not.

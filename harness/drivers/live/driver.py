@@ -193,6 +193,7 @@ class LiveRun:
             get_view=self._cluster.view,
             get_time=self._clock.now,
             apply=self._apply,
+            apply_together=self._apply_together,
             await_starts=self._await_starts,
             on_action=self._cluster.file_watcher.on_action,
             on_completion=self._on_fault_completion,
@@ -304,6 +305,16 @@ class LiveRun:
 
         async def apply() -> None:
             on_result(await self._environment.try_action(action))
+
+        self._spawn_injection(apply())
+
+    def _apply_together(
+        self, actions: Sequence[Action], callbacks: Sequence[ResultCallback]
+    ) -> None:
+        async def apply() -> None:
+            results = await self._environment.apply_actions(*actions)
+            for on_result, result in zip(callbacks, results, strict=True):
+                on_result(result)
 
         self._spawn_injection(apply())
 

@@ -76,6 +76,13 @@ class SetProcessState(Struct, frozen=True, tag=True):
     state: str
 
 
+class FreezeProcess(Struct, frozen=True, tag=True):
+    """A request to stop a process tree that is about to be killed. The response is empty."""
+
+    request_id: int
+    process_id: int
+
+
 class ReapProcess(Struct, frozen=True, tag=True):
     """A request to kill a process if necessary and release it. The response is its exit code."""
 
@@ -157,6 +164,7 @@ ToAgent = (
     | ClosePipe
     | SignalProcess
     | SetProcessState
+    | FreezeProcess
     | ReapProcess
     | RunHostCommand
     | CallFunction

@@ -143,6 +143,10 @@ class SupportsHealthCheck(Protocol):
 class NativeProcess(Protocol):
     """An ordinary process of its host, unlike a container or a simulated process."""
 
+    async def freeze(self) -> None:
+        """Keep the process and its descendants from executing anything more. A kill must follow."""
+        ...
+
     async def dump_stacks(self, log_path: str) -> None:
         """Append the stacks of the process and its descendants to a log. This may end them."""
         ...

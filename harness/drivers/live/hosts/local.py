@@ -374,6 +374,10 @@ class LocalProcess:
         await asyncio.to_thread(transition, [self.root])
         self._is_tree_killed = state == KILLED
 
+    async def freeze(self) -> None:
+        self.signal(signal.SIGSTOP)  # This reaches most programs at once. The search takes longer.
+        await asyncio.to_thread(process_tree.freeze_trees, [self.root])
+
     async def dump_stacks(self, log_path: str) -> None:
         await asyncio.to_thread(stack_dump.dump_stacks, self.pid, log_path)
 

@@ -84,6 +84,28 @@ def stop_trees(roots: Collection[TreeRoot]) -> None:
         raise
 
 
+def freeze_trees(roots: Collection[TreeRoot]) -> None:
+    """Keep these process trees from executing anything more, before they are killed.
+
+    Unlike `stop_trees`, this does not wait for a thread that is blocked, as on a slow disk. Each
+    thread gets its own SIGSTOP instead, on which it acts before it returns from the kernel.
+    """
+    from weaklink.harness.drivers.live.hosts import libc
+
+    scanner = _TreeScanner(roots)
+    frozen: set[int] = set()
+    while pids := scanner.scan().keys() - frozen:
+        frozen |= pids
+        for pid in pids:
+            if _read_proc_file(f"/proc/{pid}/comm").strip() == TRACKER_NAME:
+                continue
+            _send_signal(signal.SIGSTOP, [pid])
+            if os.uname().machine in libc.TKILL_BY_ARCH:
+                for thread in _list_threads(pid):
+                    with contextlib.suppress(OSError):  # It has just exited.
+                        libc.signal_thread(thread, signal.SIGSTOP)
+
+
 def resume_trees(roots: Collection[TreeRoot]) -> None:
     """Resume all stopped processes in these trees, or raise TimeoutError."""
     scanner = _TreeScanner(roots)
@@ -293,13 +315,16 @@ class _TreeScanner:
         return any(mark in file for file in _list_open_files(process.pid) for mark in self._marks)
 
 
+def _list_threads(pid: int) -> list[int]:
+    try:
+        return [int(name) for name in os.listdir(f"/proc/{pid}/task")]
+    except OSError:
+        return []
+
+
 def _all_threads_stopped(pid: int) -> bool:
     """Return whether all threads have stopped. The main thread may stop before the others."""
-    try:
-        threads = os.listdir(f"/proc/{pid}/task")
-    except OSError:
-        return True
-    states = (read_thread_state(pid, int(thread)) for thread in threads)
+    states = (read_thread_state(pid, thread) for thread in _list_threads(pid))
     return all(state in b"TtZX" for state in states)  # Stopped, traced, zombie or dead.
 
 

@@ -141,6 +141,8 @@ class HostAgent:
                 return await self._start_process(request)
             case agent_protocol.SetProcessState():
                 return await self._processes[request.process_id].set_state(request.state)
+            case agent_protocol.FreezeProcess():
+                return await self._processes[request.process_id].freeze()
             case agent_protocol.ReapProcess():
                 return await self._processes.pop(request.process_id).reap()
             case agent_protocol.RunHostCommand():

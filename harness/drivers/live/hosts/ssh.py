@@ -85,6 +85,9 @@ class RemoteProcess:
             lambda n: agent_protocol.SetProcessState(n, self._process_id, state)
         )
 
+    async def freeze(self) -> None:
+        await self._agent.request(lambda n: agent_protocol.FreezeProcess(n, self._process_id))
+
     async def dump_stacks(self, log_path: str) -> None:
         await self._agent.call(stack_dump.dump_stacks, self.pid, log_path)
 
