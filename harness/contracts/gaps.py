@@ -33,6 +33,7 @@ class GapCode(StrEnum):
     MEMBERSHIP_NOT_RESTORED = "membership-not-restored"
     MEMBER_EXIT_UNEXPLAINED = "member-exit-unexplained"
     NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"
+    ADAPTER_TASK_FAILED = "adapter-task-failed"
 
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"

@@ -42,7 +42,7 @@ def find_fatal_error(context: Mapping[str, Any]) -> BaseException | None:
 
     If an installed library's own task loses its connection, or is abandoned, this logs a warning
     and returns None. Faults cause both, and the operations on that connection still fail or time
-    out. The same in a task of Weaklink or of an adapter is a bug.
+    out. The same in a task of Weaklink is a bug. For an adapter's tasks, see adapter_tasks.py.
 
     Args:
         context: The argument of the event loop's exception handler.
@@ -55,7 +55,7 @@ def find_fatal_error(context: Mapping[str, Any]) -> BaseException | None:
             return None
         return RuntimeError(f"{context['message']} {context.get('task', '')}".strip())
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-    is_library_task = "future" in context and bool(frames) and all(map(_is_in_library, frames))
+    is_library_task = "future" in context and bool(frames) and all(map(is_in_library, frames))
     # uvloop raises this for a write that asyncio would ignore.
     is_closed = isinstance(error, RuntimeError) and "the handler is closed" in str(error)
     if not (is_library_task and (is_closed or isinstance(error, ConnectionError))):
@@ -65,7 +65,7 @@ def find_fatal_error(context: Mapping[str, Any]) -> BaseException | None:
     return None
 
 
-def _is_in_library(frame: FrameType) -> bool:
+def is_in_library(frame: FrameType) -> bool:
     package = frame.f_globals.get("__name__", "").partition(".")[0]
     if package == "uvloop" or package in sys.stdlib_module_names:
         return True

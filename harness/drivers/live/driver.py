@@ -38,6 +38,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import ALL_ACTIONS, Action, StartNode
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
+from weaklink.harness.drivers.live.adapter_tasks import AdapterTaskMonitor
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
@@ -124,6 +125,8 @@ class LiveRun:
         started = time.monotonic()
         self._finished: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)
+        adapter_tasks = AdapterTaskMonitor(self._config.system)
+        loop.set_task_factory(adapter_tasks.create_task)
         self._environment = environment = self._create_environment()
         self._clock = environment.clock
         self._cluster = environment.cluster
@@ -159,7 +162,7 @@ class LiveRun:
                 metrics,
                 *errors,
                 notes=await cluster.collect_notes(),
-                gaps=cluster.find_gaps(),
+                gaps=(*cluster.find_gaps(), *adapter_tasks.find_gaps()),
                 clock_span=clock_span,
             )
             await cluster.dump_hung_nodes(cluster.node_failures)
