@@ -329,7 +329,7 @@ class LiveCluster(ABC):
 
     async def freeze(self, nodes: Sequence[NodeId]) -> list[NodeId]:
         """Stop the processes of nodes that are about to be killed, and return those that it did."""
-        frozen = []
+        frozen: list[NodeId] = []
 
         async def freeze_member(member: ClusterMember) -> None:
             if isinstance(member.process, NativeProcess):

@@ -557,7 +557,9 @@ class ExternalCluster(LiveCluster):
                 self._restarter.schedule(member)
             return
 
-        is_unable_to_start = node in self._starting_nodes and not self._is_cut_off(member)
+        # A failed start reports its exit a second time, when the peers may have returned.
+        was_cut_off = node in self._cut_off_exits or self._is_cut_off(member)
+        is_unable_to_start = node in self._starting_nodes and not was_cut_off
         if (
             member.process is None
             and restarts is False
@@ -573,7 +575,7 @@ class ExternalCluster(LiveCluster):
                 self._crash_loops.record_clean_exit(node)
             else:
                 self._check_crash_loop(node, error)
-        elif error.code in _UNRELATED_TO_PEERS or not self._is_cut_off(member):
+        elif error.code in _UNRELATED_TO_PEERS or not was_cut_off:
             await super().record_node_failure(node, error)
         else:
             context = "other nodes were down or partitioned at the time"
@@ -583,32 +585,47 @@ class ExternalCluster(LiveCluster):
     async def restart_cut_off_nodes(self) -> None:
         """Start the nodes that exited while they were cut off, if all others are healthy now.
 
-        A node that exits again has no excuse, and fails the run. Any other outcome leaves the run
-        unknown, because of the first exit.
+        They start in the stages of the first start, so they cannot excuse each other. A node that
+        exits again fails the run. Any other outcome leaves it unknown, because of the first exit.
         """
-        for node in sorted(self._cut_off_exits):
-            member = self._nodes[node]
-            if member.process is not None or not await self._has_healthy_peers(member):
-                continue
+        exited = {node for node in self._cut_off_exits if self._nodes[node].process is None}
+        if not exited or not await self._are_others_healthy(exited):
+            return
+        for stage in self.system.startup_stages():
+            starts = [
+                asyncio.create_task(self._start_again(node)) for node in stage if node in exited
+            ]
             try:
-                await self.start(node)
-                self._starting_nodes.add(node)  # It may open its port before it reads its data.
-                await self._probe.wait_until_ready(member)
+                await asyncio.gather(*starts)
             except InfrastructureError as error:
-                if error.code == ErrorCode.NODE_START_FAILED:
-                    context = "started again after all faults had ended"
-                    await self.record_node_failure(node, error.with_context(context))
+                node = error.info.fields.get("node", "")
+                if (
+                    error.code == ErrorCode.NODE_START_FAILED
+                    and node not in self._list_damaged_nodes()
+                ):
+                    if not await self.network.describe_port_conflict(self._nodes[node]):
+                        context = "started again after all faults had ended"
+                        self._add_node_failure(error.info.with_context(context))
+                return
+            finally:
+                for start in starts:
+                    start.cancel()
 
-    async def _has_healthy_peers(self, member: ClusterMember) -> bool:
-        """Return whether no fault is active, and all other nodes are ready members."""
-        if self._has_disturbing_fault() or self._lacks_peers(member):
+    async def _start_again(self, node: NodeId) -> None:
+        await self.start(node)
+        self._starting_nodes.add(node)  # It may open its port before it reads its data.
+        await self.wait_until_ready(node)
+
+    async def _are_others_healthy(self, exited: set[NodeId]) -> bool:
+        """Return whether no fault is active, and all nodes but `exited` are ready members."""
+        others = [member for node, member in self._nodes.items() if node not in exited]
+        if self._has_disturbing_fault() or not all(peer.is_active() for peer in others):
             return False
         if not all(map(self.administrator.is_full_member, self._nodes)):
             return False
         try:
-            for peer in self._nodes.values():
-                if peer is not member:
-                    await self._probe.wait_until_ready(peer)
+            for peer in others:
+                await self.wait_until_ready(peer.name)
         except InfrastructureError:
             return False
         return True
