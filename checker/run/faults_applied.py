@@ -61,6 +61,9 @@ _UNSYNCED_REMEDY = (
     "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
 )
 _WIPE_REMEDY = "Add nodes, or let the fault end at a time when the other members are healthy."
+_REQUEST_REMEDY = (
+    "Correct the request or command that failed. If it is slow, raise `admin_timeout`."
+)
 _OVERLAP_REMEDY = "Change the faults' `at`, `duration` or `targets`, so that they do not overlap."
 
 
@@ -351,10 +354,14 @@ def _not_applied_finding(
     kind: str, starts: Sequence[NemesisEvent], problem: str, obstacles: Sequence[FaultInterval]
 ) -> Finding:
     message = f"{starts[0].name} {problem}"
+    remedy = ""
+    if kind == "maintenance" and any(start.is_unconfirmed for start in starts):
+        remedy = _REQUEST_REMEDY
     if obstacles:
+        remedy = _OVERLAP_REMEDY
         message += f": it overlapped with `{obstacles[0].name}` on {' '.join(obstacles[0].nodes)}"
     return FindingCode.FAULT_NOT_APPLIED.finding(
-        message, remedy=_OVERLAP_REMEDY if obstacles else "", fault=kind, requested=len(starts)
+        message, remedy=remedy, fault=kind, requested=len(starts)
     )
 
 

@@ -13,9 +13,15 @@ from typing import Any
 
 from msgspec.structs import astuple
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
+from weaklink.harness.analysis.fault_intervals import (
+    FaultInterval,
+    NemesisEvent,
+    find_fault_intervals,
+    nemesis_events,
+)
 from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
 from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
+from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import History
@@ -29,6 +35,8 @@ MAX_BRIEF_OPERATIONS = 5
 MAX_BRIEF_FAULTS = 10
 MAX_BRIEF_WIDTH = 100
 MAX_BRIEF_ROLE_LINES = 4
+_TASK_OPS = ("start-maintenance", "backup")  # Their report has a reason only if a task has failed.
+_CHANGE_OPS = ("start-transfer", "shrink")  # These are also skipped when they would be unsafe.
 
 
 def collect_evidence(
@@ -73,10 +81,30 @@ def collect_evidence(
             name: str(outcome.data["warning"])
             for name, outcome in outcomes.items()
             if outcome.data.get("warning")
-        },
+        }
+        | _describe_failed_attempts(history),
         disabled=find_disabled_checks(plan, {name: check.data for name, check in outcomes.items()}),
         gaps=tuple(gap for outcome in outcomes.values() for gap in outcome.gaps),
     )
+
+
+def _describe_failed_attempts(history: History) -> dict[str, str]:
+    """Count the attempts of each fault that the system did not carry out, by the fault's name."""
+    attempts: dict[str, list[NemesisEvent]] = {}
+    for event in nemesis_events(history):
+        if event.f in (*_TASK_OPS, *_CHANGE_OPS):
+            attempts.setdefault(event.package or event.name, []).append(event)
+    warnings = {}
+    for name, events in attempts.items():
+        failed = [
+            event
+            for event in events
+            if event.is_unconfirmed or (event.reason and event.f in _TASK_OPS)
+        ]
+        if failed:
+            count = f"{len(failed):,} of {pluralize(len(events), 'attempt')}"
+            warnings[name] = f"{count} failed; the first: {truncate_middle(failed[0].reason, 200)}"
+    return warnings
 
 
 def _count_faults(

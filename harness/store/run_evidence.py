@@ -45,7 +45,7 @@ class RunEvidence(Struct, frozen=True):
         longest_outage: A description of the longest outage and its fault, or "".
         longest_outage_ns: The length of that outage, if it was measured.
         unserved: The number of unserved requests that `availability` excused, by the reason.
-        warnings: The warning of each check that has one, by name.
+        warnings: The warning of each check or fault that has one, by name.
         disabled: The checks, and parts of checks, that the plan turned off.
         gaps: What should have been checked, but was not.
         performance: The latency and throughput, by phase and operation.

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import signal
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Mapping
 from contextlib import suppress
 
+from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.client.services import CommandResult
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory, start_command
@@ -35,6 +38,8 @@ async def capture_command(
 ) -> CommandResult:
     """Run a command on the controller's machine, and return its exit status and output.
 
+    Cancellation kills the command. Its output so far becomes a note of the CancelledError.
+
     Args:
         command: The program and its arguments.
         directory: The working directory. It is ignored if it does not exist on this machine.
@@ -49,12 +54,26 @@ async def capture_command(
         stderr=PIPE,
         cwd=_local_directory_or_none(locate_working_directory(directory)),
     )
+    assert process.stdout and process.stderr
+    output = (bytearray(), bytearray())
     try:
-        output = await process.communicate()
-    finally:
+        await asyncio.gather(
+            _read_into(output[0], process.stdout), _read_into(output[1], process.stderr)
+        )
+        await process.wait()
+    except asyncio.CancelledError as cancellation:
+        cancellation.add_note(
+            truncate_middle(b"".join(output).decode(errors="replace").strip(), 2_000)
+        )
         if process.returncode is None:
-            with suppress(ProcessLookupError):
-                process.kill()
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
+        raise
     stdout, stderr = (data.decode(errors="replace").strip() for data in output)
     return CommandResult(command[0], process.returncode or 0, stdout, stderr)
+
+
+async def _read_into(buffer: bytearray, stream: asyncio.StreamReader) -> None:
+    while data := await stream.read(1 << 16):
+        buffer.extend(data)

@@ -5,7 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import asynccontextmanager
 from enum import Enum, auto
 from functools import partial
 from itertools import count
@@ -138,7 +147,7 @@ class ClusterAdministrator:
             if self.is_joining(node):  # `_finish_join` calls it.
                 return
             with self._adapter_failures.catch("on_start", node):
-                async with asyncio.timeout(self._get_timeout_s(node)):
+                async with _limit_time(self._get_timeout_s(node)):
                     await self._call_start_hook(node, self._make_context(node))
                 return
             await asyncio.sleep(RETRY_DELAY_S / 2)
@@ -243,7 +252,7 @@ class ClusterAdministrator:
 
         async def request(cluster: ClusterContext) -> None:
             require_process()
-            async with asyncio.timeout(self._get_timeout_s(node)):
+            async with _limit_time(self._get_timeout_s(node)):
                 await service.finish_join(node, cluster)
 
         async def prepare(cluster: ClusterContext) -> None:
@@ -273,7 +282,7 @@ class ClusterAdministrator:
             raise _NotAttemptedError("no other running member is the leader")
         timeout_s = self._get_timeout_s(node)
         deadline = time.monotonic() + timeout_s
-        async with asyncio.timeout(timeout_s):
+        async with _limit_time(timeout_s):
             await service.transfer_leadership(node, cluster)
         while time.monotonic() < deadline:
             leader = self._find_leader(node)
@@ -288,7 +297,7 @@ class ClusterAdministrator:
         if not self._nodes[node].is_active():
             raise _NotAttemptedError(f"{node} is not running")
         try:
-            async with asyncio.timeout(self._get_timeout_s(node)):
+            async with _limit_time(self._get_timeout_s(node)):
                 await service.run_maintenance(task, node, self._make_context(node))
         except Exception:  # Not `finally`, which would delay the cancellation of the run.
             await self._finish_maintenance(task, node)
@@ -302,7 +311,7 @@ class ClusterAdministrator:
         async def attempt() -> bool:
             if self._nodes[node].is_active():
                 with self._adapter_failures.catch("finish_maintenance", node):
-                    async with asyncio.timeout(self._get_timeout_s(node)):
+                    async with _limit_time(self._get_timeout_s(node)):
                         await service.finish_maintenance(task, node, self._make_context(node))
                     return True
             return False
@@ -363,7 +372,7 @@ class ClusterAdministrator:
         deadline = time.monotonic() + timeout_s
         for number in count():
             try:
-                async with asyncio.timeout(timeout_s):
+                async with _limit_time(timeout_s):
                     await attempt(self._make_context(node, number))
                 return
             except Exception as error:
@@ -426,6 +435,20 @@ class ClusterAdministrator:
 
     def _get_timeout_s(self, node: NodeId) -> float:
         return self._system.service_of(node).node_settings.admin_timeout_s
+
+
+@asynccontextmanager
+async def _limit_time(timeout_s: float) -> AsyncIterator[None]:
+    """Cancel an attempt that takes too long, and raise TimeoutError with its command's output."""
+    limit = asyncio.timeout(timeout_s)
+    try:
+        async with limit:
+            yield
+    except TimeoutError as error:
+        if not limit.expired():
+            raise
+        output = filter(None, getattr(error.__context__, "__notes__", ()))
+        raise TimeoutError(": ".join([f"timed out after {timeout_s:g} s", *output])) from None
 
 
 def _describe_error(error: Exception) -> str:

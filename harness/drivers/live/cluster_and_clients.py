@@ -20,6 +20,7 @@ from weaklink.harness.contracts.nemesis import (
     CLUSTER_OPERATIONS,
     Action,
     ActionResult,
+    Backup,
     ClockAction,
     DropLinks,
     KillNode,
@@ -170,7 +171,7 @@ class LiveEnvironment:
                 await cluster.record_node_failure(action.node, error)
             elif isinstance(action, ClockAction):  # The node did not report its clock.
                 cluster.node_failures.append(error.info)
-            else:
+            elif not isinstance(action, Backup):  # A failed backup has changed nothing.
                 cluster.infrastructure_errors.append(
                     error.info.with_context("a fault could not be applied")
                 )

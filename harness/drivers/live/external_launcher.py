@@ -123,7 +123,9 @@ class ExternalLauncher:
         )
         if result.exit_code:
             raise InfrastructureError(
-                redact(f"`{shlex.join(argv)}` exited with code {result.exit_code}: {result.text}"),
+                redact(
+                    f"`{shlex.join(argv)}` exited with code {result.exit_code}: {result.output}"
+                ),
                 code=ErrorCode.COMMAND_FAILED,
                 node=member.name,
                 program=argv[0],

@@ -85,6 +85,9 @@ async def _exercise_agent(results_dir: Path) -> SshHost:
         assert await writer.reap() == 0
         sleeper = await host.start(replace(task, argv=("sleep", "600")))
         assert await sleeper.peak_memory_mb() > 0
+        await sleeper.dump_stacks(f"{node_dir}/stacks")
+        assert f"process {sleeper.pid} " in (await host.run(["cat", f"{node_dir}/stacks"])).text
+        await sleeper.freeze()
         await sleeper.set_state(KILLED)
         with pytest.raises(InfrastructureError, match=re.escape("near: [Errno 2]")):
             await host.call(os.listdir, f"{node_dir}/missing")

@@ -99,6 +99,12 @@ class RunHostCommand(Struct, frozen=True, tag=True):
     timeout_s: float
 
 
+class AbortHostCommand(Struct, frozen=True, tag=True):
+    """A command to kill the process of a `RunHostCommand`, whose response then has its output."""
+
+    request_id: int
+
+
 class CallFunction(Struct, frozen=True, tag=True):
     """A request to call a function, given as "module:name". The response is its return value."""
 
@@ -167,6 +173,7 @@ ToAgent = (
     | FreezeProcess
     | ReapProcess
     | RunHostCommand
+    | AbortHostCommand
     | CallFunction
     | RegisterCleanup
     | CloseAgent

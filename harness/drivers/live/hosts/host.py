@@ -8,7 +8,7 @@ a network namespace, or on a remote machine.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
@@ -87,9 +87,26 @@ class CommandResult(Struct, frozen=True):
         )
 
     @property
+    def output(self) -> str:
+        """Standard output and standard error, truncated for display."""
+        return truncate_middle((self.stdout + self.stderr).decode(errors="replace").strip(), 2_000)
+
+    @property
     def first_line(self) -> str:
         """The first line of `text`, or the exit code if there was no output."""
         return (self.text.splitlines() or [f"exit code {self.exit_code}"])[0]
+
+
+async def note_output(
+    cancellation: asyncio.CancelledError, command: Awaitable[CommandResult]
+) -> None:
+    """Wait for a command that is being killed, and add its output to `cancellation` as a note."""
+    # The outcome is retrieved even if this wait is cancelled too. Otherwise it would end the run.
+    (outcome,) = await asyncio.shield(asyncio.gather(command, return_exceptions=True))
+    if isinstance(outcome, CommandResult):
+        cancellation.add_note(outcome.output)
+    elif isinstance(outcome, InfrastructureError):  # Its own time limit expired first.
+        cancellation.add_note(outcome.info.message)
 
 
 class ProcessHandle(Protocol):
@@ -209,6 +226,8 @@ class Host(Protocol):
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
         """Run a short command and wait for it to finish.
+
+        Cancellation kills the command. Its output so far becomes a note of the CancelledError.
 
         Raises:
             InfrastructureError: If the program is missing or takes longer than `timeout_s` seconds.

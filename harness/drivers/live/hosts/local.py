@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import IO, TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -55,6 +55,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     Host,
     LocalCallMixin,
     ProcessSpec,
+    note_output,
 )
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
@@ -171,16 +172,26 @@ class LocalHost(LocalCallMixin):
             )
 
     async def run(
-        self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
+        self,
+        command: Sequence[str],
+        *,
+        input: bytes = b"",
+        timeout_s: float = 10.0,
+        abort: threading.Event | None = None,
     ) -> CommandResult:
-        """Run a command until it finishes or the host is closed; see `Host.run`."""
-        abort = threading.Event()
+        """Run a command until it ends, `abort` is set or the host is closed; see `Host.run`."""
+        abort = abort or threading.Event()
         future = asyncio.ensure_future(
             asyncio.to_thread(self._run_blocking, command, input, timeout_s, abort)
         )
         self._commands[future] = abort
         future.add_done_callback(self._commands.pop)
-        return await asyncio.shield(future)  # If cancelled, `close` still waits for it.
+        try:
+            return await asyncio.shield(future)
+        except asyncio.CancelledError as cancellation:
+            abort.set()
+            await note_output(cancellation, future)
+            raise
 
     def _run_blocking(
         self, command: Sequence[str], input: bytes, timeout_s: float, abort: threading.Event
@@ -213,11 +224,18 @@ class LocalHost(LocalCallMixin):
         with process:
             try:
                 stdout, stderr = _communicate(process, input, timeout_s, abort)
-            except subprocess.TimeoutExpired:
+            except subprocess.TimeoutExpired as expired:
                 _signal_group(process.pid, signal.SIGKILL)
-                text = " ".join(command)
+                result = CommandResult(
+                    -signal.SIGKILL, expired.stdout or b"", expired.stderr or b""
+                )
+                if abort.is_set():
+                    return result
+                message = (
+                    f"{self.name}: `{' '.join(command)}` did not finish within {timeout_s:g} s"
+                )
                 raise InfrastructureError(
-                    f"{self.name}: `{text}` did not finish within {timeout_s:.0f} s",
+                    f"{message}: {result.output}" if result.output else message,
                     code=ErrorCode.COMMAND_TIMEOUT,
                     host=self.name,
                     program=command[0],
@@ -254,26 +272,30 @@ class LocalHost(LocalCallMixin):
 def _communicate(
     process: subprocess.Popen[bytes], input: bytes, timeout_s: float, abort: threading.Event
 ) -> tuple[bytes, bytes]:
-    """Return the output of a command. If `abort` is set, kill the command and return no output.
+    """Return the output of a command.
 
-    Killing alone would not end the wait, because a daemon may hold the command's pipes open.
+    Killing the command would not end the wait, because a daemon may hold its pipes open.
 
     Raises:
-        subprocess.TimeoutExpired: After `timeout_s` seconds.
+        subprocess.TimeoutExpired: After `timeout_s` seconds, or when `abort` is set. It has the
+            output so far.
     """
-    if input:  # Writing cannot be resumed. Only Weaklink's own, short commands have input.
-        return process.communicate(input, timeout=timeout_s)
+    if input:  # `communicate` cannot resume writing after a timeout.
+        threading.Thread(target=_write_input, args=(process.stdin, input), daemon=True).start()
+        process.stdin = None
     deadline = time.monotonic() + timeout_s
-    while not abort.is_set():
+    while True:
+        is_last_poll = abort.is_set()
         try:
-            return process.communicate(
-                timeout=min(ABORT_POLL_INTERVAL_S, deadline - time.monotonic())
-            )
+            return process.communicate(timeout=ABORT_POLL_INTERVAL_S)
         except subprocess.TimeoutExpired:
-            if time.monotonic() >= deadline:
+            if is_last_poll or time.monotonic() >= deadline:
                 raise
-    _signal_group(process.pid, signal.SIGKILL)
-    return b"", b""
+
+
+def _write_input(pipe: IO[bytes], data: bytes) -> None:
+    with contextlib.suppress(BrokenPipeError), pipe:
+        pipe.write(data)
 
 
 def _signal_group(pid: int, signum: int) -> None:

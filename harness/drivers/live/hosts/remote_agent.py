@@ -15,6 +15,7 @@ import os
 import shutil
 import signal
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Coroutine
@@ -51,6 +52,7 @@ class HostAgent:
         self._reaper.register_cleanup(self._cleanup_command)
         self._host = LocalHost(directory, self._reaper, name=name)
         self._processes: dict[int, LocalProcess] = {}
+        self._aborts: dict[int, threading.Event] = {}  # Of the running commands, by request ID.
         self._tasks: set[asyncio.Task[None]] = set()
         self._last_received_at = time.monotonic()
         self._closed = False
@@ -103,7 +105,12 @@ class HostAgent:
                 process.channel.close()
         elif isinstance(request, agent_protocol.RegisterCleanup):
             self._host.register_cleanup(request.command)
+        elif isinstance(request, agent_protocol.AbortHostCommand):
+            if abort := self._aborts.get(request.request_id):
+                abort.set()
         elif not isinstance(request, agent_protocol.AgentHeartbeat):
+            if isinstance(request, agent_protocol.RunHostCommand):
+                self._aborts[request.request_id] = threading.Event()
             self._spawn_task(self._respond(request))
 
     def _spawn_task(self, coroutine: Coroutine[Any, Any, None]) -> None:
@@ -132,6 +139,7 @@ class HostAgent:
             _log(traceback.format_exc())
             info = ErrorInfo(ErrorCode.INTERNAL_ERROR, f"internal error in the agent: {error!r}")
             response = agent_protocol.AgentErrorResponse(request.request_id, info)
+        self._aborts.pop(request.request_id, None)
         self.channel.send(response)
 
     async def _execute(self, request: Any) -> Any:
@@ -147,7 +155,10 @@ class HostAgent:
                 return await self._processes.pop(request.process_id).reap()
             case agent_protocol.RunHostCommand():
                 result = await self._host.run(
-                    request.command, input=request.input, timeout_s=request.timeout_s
+                    request.command,
+                    input=request.input,
+                    timeout_s=request.timeout_s,
+                    abort=self._aborts[request.request_id],
                 )
                 return result.exit_code, result.stdout, result.stderr
             case agent_protocol.CallFunction():

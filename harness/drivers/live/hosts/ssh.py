@@ -21,7 +21,13 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts import agent_protocol, code_archive, ssh_upload, stack_dump
 from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, SshChannelTransport
-from weaklink.harness.drivers.live.hosts.host import CommandResult, ControlPipe, Host, ProcessSpec
+from weaklink.harness.drivers.live.hosts.host import (
+    CommandResult,
+    ControlPipe,
+    Host,
+    ProcessSpec,
+    note_output,
+)
 from weaklink.harness.drivers.live.hosts.local import (
     RUN_TOKEN_VARIABLE,
     LocalHost,
@@ -226,11 +232,23 @@ class SshHost:
     ) -> CommandResult:
         argv = tuple(command)
         log_command(self.name, argv)
-        return CommandResult(
-            *await self._agent.request(
-                lambda n: agent_protocol.RunHostCommand(n, argv, input, timeout_s)
-            )
-        )
+        request_id = 0
+
+        def make_request(number: int) -> agent_protocol.RunHostCommand:
+            nonlocal request_id
+            request_id = number
+            return agent_protocol.RunHostCommand(number, argv, input, timeout_s)
+
+        async def request() -> CommandResult:
+            return CommandResult(*await self._agent.request(make_request))
+
+        task = asyncio.create_task(request())
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError as cancellation:
+            self._agent.send(agent_protocol.AbortHostCommand(request_id))
+            await note_output(cancellation, task)
+            raise
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
         """Call a module-level function on the remote host, and return its result."""
