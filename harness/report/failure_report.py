@@ -24,7 +24,7 @@ from weaklink.harness.analysis.fault_intervals import (
     nemesis_events,
     unavailable_nodes,
 )
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.contracts.checker import Anomaly, Verdict, format_log_excerpts
@@ -249,10 +249,13 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     if additions.failure_logs is not None:
         logs, _ = separate_stack_dumps(additions.failure_logs)
     failure_fields = _list_failure_fields(run, findings)
-    if anomaly or excerpts or divergence or plan.driver.deterministic or not failure_fields:
+    if anomaly or divergence or plan.driver.deterministic or not failure_fields:
         log_lines = select_lines_around(logs, divergence.time if divergence else failure_time)
     else:
-        log_lines = select_outage_lines(logs, failure_time, failure_fields[0])
+        # Later lines are about the shutdown, in which the nodes lose each other.
+        logs = [line for line in logs if line.time <= max(history.end_time, failure_time + SECOND)]
+        crashes = [fields for fields in failure_fields if "stack_trace" in fields]
+        log_lines = select_outage_lines(logs, failure_time, (crashes or failure_fields)[0])
     plan_text = dump_plan(plan, compact=True, for_display=True)
     if additions.plan_comment:
         plan_text += f"# {additions.plan_comment}\n"

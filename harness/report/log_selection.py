@@ -33,19 +33,20 @@ def select_outage_lines(
 ) -> tuple[LogLine, ...]:
     """Select the lines that may explain why programs crashed, or stopped serving at `time`.
 
-    These are the last lines before that time, and the new messages after it. The first start is
+    These are the last messages before that time, and the new messages after it. The first start is
     left out, and so is what a restart repeats of it. The nodes that `details` names have priority.
     """
     failed_nodes = [details.get("node"), *details.get("nodes", ())]
-    before = []
+    latest: dict[tuple[str, str], LogLine] = {}  # Of each message before the failure, in order.
     new_lines: dict[str, list[LogLine]] = {}
     seen = set()
     for line in _cut_at_stack_trace(lines, details):
-        if not line.text.strip():
+        if not line.text.strip() or line.text.startswith("\t"):  # A frame of a stack trace.
             continue
         message = (line.node, _NUMBER.sub("", line.text[:MAX_LINE_CHARS]))
         if 0 < line.time <= time or time == 0:
-            before.append(line)
+            latest.pop(message, None)
+            latest[message] = line
         elif line.time > time and message not in seen:
             new_lines.setdefault(line.node, []).append(line)
         seen.add(message)
@@ -54,7 +55,7 @@ def select_outage_lines(
     half = MAX_LINES_PER_NODE // 2
     for node_lines in new_lines.values():  # How the outage began, and where the node got stuck.
         after += node_lines[:half] + node_lines[half:][-half:]
-    before.reverse()
+    before = list(reversed(latest.values()))
     before.sort(key=lambda line: line.node not in failed_nodes)
     after.sort(key=lambda line: line.node not in failed_nodes)
     selected = {*_take(before, MAX_LINES_BEFORE), *after[:MAX_OUTAGE_LINES]}

@@ -74,6 +74,6 @@ def test_crash_shows_the_lines_before_its_trace_despite_verbose_peers() -> None:
     texts = ["applying 7", *GO_PANIC.splitlines(), *["\tmore.go:1"] * 50]
     log = make_log("n1", *((1, text) for text in texts))
     for peer in ("n2", "n3", "n4"):
-        log += make_log(peer, *((2, f"retry {n}") for n in range(20)))
+        log += make_log(peer, *((2, "retry" + "." * n) for n in range(20)))
     selected = select_outage_lines(log, 2 * SECOND, {"node": "n1", "stack_trace": GO_PANIC})
     assert [line.text for line in selected if line.node == "n1"] == ["applying 7", "panic: lost"]
