@@ -21,6 +21,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import (
     Workload,
     WorkloadOptions,
@@ -106,6 +107,15 @@ def _make_ledger_factory(
             value = rng.randint(1, MAX_INCREMENT) if settings.aggregate is sum else next(values)
             return invoke(settings.add_f, value, key=key)
 
+        def check_service(key: int) -> ServiceSteps:
+            read = invoke("read", key=key)
+            if settings.aggregate is sum:
+                yield ServiceStep(invoke(settings.add_f, 1, key=key))
+                yield ServiceStep(read)
+            else:
+                add = yield ServiceStep(lambda: invoke(settings.add_f, next(values), key=key))
+                yield ServiceStep(read, lambda entries: add.invoke.value in entries)
+
         final_reads = [
             invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)
         ]
@@ -120,6 +130,7 @@ def _make_ledger_factory(
             wrap_client=RecipeClientWrapper(LedgerClient, settings),
             workload_operations=frozenset({settings.add_f, "read"}),
             keys=len(keys),
+            service_sequence=ServiceSequence(check_service, lambda: keys),
         )
 
     return build_workload

@@ -17,6 +17,7 @@ from msgspec import convert, to_builtins
 from weaklink.checker.etcd.checker import EtcdChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.formats import etcd_report
 from weaklink.harness.history.formats.etcd_report import (
@@ -47,6 +48,7 @@ OP_WEIGHTS = {
     etcd_report.WATCH_F: 8,
 }
 FULL_RANGE = RangeRequest("key", "kez")
+SERVICE_CHECK_KEY = "key0"  # The workload's keys start at "key1".
 RECENT_REVISIONS = 20  # Past revisions are chosen from this many most recent ones.
 
 
@@ -139,6 +141,26 @@ class EtcdOpGenerator:
             "", self._first_unwatched, True, self._progress_notify, with_prev_kv=True
         )
         return invoke(etcd_report.WATCH_F, to_builtins(request), key="all")
+
+    def check_service(self, _key: Any) -> ServiceSteps:
+        """Read all keys, grant a lease, write a key with it, watch that write, and revoke it."""
+
+        def make_grant() -> Op:
+            request = etcd_report.LeaseGrantRequest(next(self._ids))
+            return _make_invocation("grant", EtcdRequest("leaseGrant", lease_grant=request))
+
+        def make_put() -> Op:
+            put = PutRequest(SERVICE_CHECK_KEY, ValueOrHash(str(next(self._ids))), lease)
+            txn = TxnRequest(success=(TxnOperation(etcd_report.PUT, put=put),))
+            return _make_invocation("transact", EtcdRequest("txn", txn=txn))
+
+        yield ServiceStep(_make_invocation("range", EtcdRequest("range", FULL_RANGE)))
+        lease = (yield ServiceStep(make_grant)).invoke.value["LeaseGrant"]["LeaseID"]
+        revision = convert((yield ServiceStep(make_put)).result, etcd_report.EtcdResponse).revision
+        watch = etcd_report.WatchRequest(SERVICE_CHECK_KEY, revision)
+        yield ServiceStep(invoke(etcd_report.WATCH_F, to_builtins(watch)), bool)
+        revoke = EtcdRequest("leaseRevoke", lease_revoke=etcd_report.LeaseRevokeRequest(lease))
+        yield ServiceStep(_make_invocation("revoke", revoke))
 
     def _random_watch(self) -> Op:
         """Return an operation that watches one random key, or all keys, from a past revision."""
@@ -234,6 +256,7 @@ def build_etcd_robustness_workload(
         generator=gen.then(initial_read, FeedbackGenerator(source, gen.to_generator(source))),
         final_generator=gen.then(final_reads, gen.once(source.watch_remaining)),
         checkers={"etcd": EtcdChecker()},
+        service_sequence=ServiceSequence(source.check_service),
         workload_operations=frozenset({"range", "transact", etcd_report.WATCH_F}),
     )
 

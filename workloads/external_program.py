@@ -230,5 +230,6 @@ def build_lock_workload(
         checkers={"lock": MutexChecker(lease, session_bound=options.lease == "session")},
         wrap_client=RecipeClientWrapper(ProgramLockClient, ProgramLockSettings(options.hold_time)),
         workload_operations=frozenset({"acquire", "release"}),
+        service_sequence=source.make_service_sequence(0 if options.lease == "session" else lease),
         keys=len(keys),
     )

@@ -6,7 +6,7 @@ system that has list transactions instead, each log is a list, and an offset is 
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Generator, Hashable, Iterator, Sequence
 from itertools import count
 from random import Random
 from typing import Any
@@ -19,9 +19,16 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.contracts.service_check import (
+    MAX_BACKLOG,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
+)
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.generator.base import fill_in_op
+from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, INVOKE, OK, Op, invoke, ok
 from weaklink.harness.history.values import value_key
@@ -89,7 +96,7 @@ class KafkaOpGenerator:
         self._poll_ratio = options.poll_ratio
         self._has_transactions = options.transactions
         self._rng = rng
-        self._values = count(1)
+        self.values = count(1)
 
     def assign(self, ctx: gen.Context) -> Op:
         """Return an operation that subscribes a consumer to a random subset of the logs."""
@@ -107,7 +114,7 @@ class KafkaOpGenerator:
             should_send = True
         micro_ops: list[Any] = [["poll"]] if should_poll else []
         if should_send:
-            micro_ops += [["send", rng.choice(self._keys), next(self._values)]]
+            micro_ops += [["send", rng.choice(self._keys), next(self.values)]]
         return invoke("txn" if len(micro_ops) > 1 else micro_ops[0][0], micro_ops)
 
 
@@ -136,7 +143,7 @@ class ExpectedMessages:
             return
         sent = self._sending.pop(event.process, set())
         if event.type == OK:
-            self._stored |= sent | _find_polled_values(event)
+            self._stored |= sent | _find_polled_values(event.value)
 
 
 class FinalLogReader(Struct, frozen=True):
@@ -186,7 +193,7 @@ class FinalLogReader(Struct, frozen=True):
         if event.f == "assign":
             return replace(ready, completed_assigns=self.completed_assigns + 1)
 
-        values = _find_polled_values(event)
+        values = _find_polled_values(event.value)
         if not values:
             return replace(waiting, is_complete=self.expected.values <= self.polled)
         polled = self.polled | values
@@ -195,13 +202,31 @@ class FinalLogReader(Struct, frozen=True):
         return replace(waiting, polled=polled)
 
 
-def _find_polled_values(completion: Op) -> set[Hashable]:
+def _find_polled_values(micro_ops: Any) -> set[Hashable]:
     """Return the messages that an operation polled. The checker reports a malformed result."""
     try:
-        polls = [micro_op[1] for micro_op in completion.value if micro_op[0] == "poll"]
+        polls = [micro_op[1] for micro_op in micro_ops if micro_op[0] == "poll"]
         return {value_key(value) for logs in polls for log in logs.values() for _, value in log}
     except (AttributeError, LookupError, TypeError, ValueError):
         return set()
+
+
+def send_and_poll(
+    key: Any, values: Iterator[int], send_f: str = "send"
+) -> Generator[ServiceStep, Call, Call]:
+    """Send one of the unique `values` to a log, poll until it arrives, and return that poll."""
+    send = yield ServiceStep(lambda: invoke(send_f, [["send", key, next(values)]]))
+    client = send.invoke.process
+    yield ServiceStep(invoke("assign", [key]), client=client)
+    for _ in range(MAX_BACKLOG):
+        poll = yield ServiceStep(
+            invoke("poll", [["poll"]]),
+            lambda result: bool(_find_polled_values(result)),
+            client=client,
+        )
+        if value_key(send.invoke.value[0][2]) in _find_polled_values(poll.result):
+            break
+    return poll
 
 
 class KafkaOptions(WorkloadOptions):
@@ -227,6 +252,12 @@ def build_kafka_workload(
     expected = ExpectedMessages()
     operations = frozenset(TXN_OPS if options.transactions else ("send", "poll"))
     per_client = gen.each_process([gen.once(source.assign), gen.to_generator(source)])
+
+    def check_service(key: int) -> ServiceSteps:
+        for f in sorted(operations - {"poll"}):
+            poll = yield from send_and_poll(key, source.values, f)
+            expected.on_event(poll.last_op)
+
     return Workload(
         name="kafka",
         required_operations=frozenset({"txn"}),
@@ -236,4 +267,5 @@ def build_kafka_workload(
         wrap_client=ListBackedKafkaClient,
         workload_operations=operations,
         native_operations=operations | {"assign"},
+        service_sequence=ServiceSequence(check_service, lambda: keys),
     )

@@ -11,13 +11,14 @@ from bisect import bisect
 from collections.abc import Callable
 from copy import copy
 from itertools import accumulate
-from math import inf
+from math import ceil, inf
 from random import Random
 from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
 from weaklink.harness.base.options import Count
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceSteps
 from weaklink.harness.contracts.workload import WorkloadOptions, numbered_keys
 
 KeyDistribution = Literal["uniform", "zipf", "exponential"]
@@ -33,6 +34,8 @@ LONG_LIFETIME_FACTOR = 32
 # The fraction of reads that go to retired keys. The final reads alone would miss a value that is
 # stale or absent only during a fault.
 RETIRED_READ_RATIO = 0.05
+
+RETIRED_SAMPLE_SIZE = 3
 
 # The relative frequency of each slot, by its rank, which starts at 1.
 _WEIGHTS: dict[KeyDistribution, Callable[[int], float]] = {
@@ -64,7 +67,7 @@ class KeyPoolOptions(WorkloadOptions):
 class KeyPool:
     """A fixed number of slots, each of which holds one active key at a time.
 
-    With n slots, the successor of key k is k + n. Only acknowledged writes count towards a key's
+    With n slots, the keys of a slot are n apart. Only acknowledged writes count towards a key's
     retirement. Otherwise an outage would use up the keys, and after it the clients would no longer
     use those that were written just before.
 
@@ -77,6 +80,7 @@ class KeyPool:
     def __init__(self, options: KeyPoolOptions, default_writes_per_key: int, rng: Random) -> None:
         self.active = numbered_keys(options.keys)
         self.retired: list[int] = []
+        self._newest = list(self.active)
         self._lifetimes = _choose_lifetimes(options, default_writes_per_key)
         self.replaces_keys = inf not in self._lifetimes
         self._write_counts = dict.fromkeys(self.active, 0)
@@ -104,6 +108,23 @@ class KeyPool:
         """Return the index of the slot that holds or held `key`."""
         return (key - 1) % len(self.active)
 
+    def create_key(self, slot: int = 0) -> int:
+        """Return a key of a slot that has not been used, and that is not returned again."""
+        self._newest[slot] += len(self.active)
+        return self._newest[slot]
+
+    def sample_used_keys(self) -> list[int]:
+        """Return the active keys, and a few retired ones of all ages."""
+        stride = max(1, ceil(len(self.retired) / RETIRED_SAMPLE_SIZE))
+        return [*self.active, *self.retired[::stride]]
+
+    def make_service_sequence(
+        self, run: Callable[[int], ServiceSteps], read: Callable[[int], ServiceSteps]
+    ) -> ServiceSequence:
+        """Return the sequence that applies `run`, which may overwrite values, to these keys."""
+        create_key = self.create_key if self.replaces_keys else None
+        return ServiceSequence(run, self.sample_used_keys, read, create_key)
+
     def record_write(self, key: int) -> None:
         """Count an acknowledged write, and replace `key` if that was its last."""
         if key not in self._write_counts:
@@ -111,7 +132,7 @@ class KeyPool:
         self._write_counts[key] += 1
         slot = self.find_slot(key)
         if self._write_counts[key] == self._lifetimes[slot]:
-            successor = key + len(self.active)
+            successor = self.create_key(slot)
             self.active[slot] = successor
             self._write_counts[successor] = 0
             del self._write_counts[key]

@@ -27,6 +27,7 @@ from weaklink.harness.base.options import (
     dump_options,
 )
 from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
@@ -36,6 +37,7 @@ from weaklink.workloads.register import (
     ReadRoutingOptions,
     RegisterOpGenerator,
     RegisterOpMix,
+    read_key,
     read_keys_on_each_node,
     route_reads,
 )
@@ -129,7 +131,7 @@ class KvOpGenerator:
         key = self._pool.choose_key(mix.hot_keys if rng.random() < mix.hot_ratio else None)
         if rng.random() < mix.read_ratio:
             return invoke("read", key=self._pool.redirect_read(key))
-        key_type = self._key_types[self._pool.find_slot(key) % len(self._key_types)]
+        key_type = self._get_type(key)
         if key_type == LIST:
             return invoke("append", next(self._elements), key=key)
         if key_type == COUNTER:
@@ -140,6 +142,43 @@ class KvOpGenerator:
     def on_event(self, event: Op) -> None:
         """Count an acknowledged update of any type of key, and remember the values of registers."""
         self._registers.on_event(event)
+
+    def make_service_sequence(self) -> ServiceSequence:
+        """Return the service sequence. Each of its "keys" is a tuple with a key of each type."""
+        pool = self._pool
+        width = len(self._key_types)
+
+        def list_keys() -> list[tuple[int, ...]]:
+            keys = pool.sample_used_keys()
+            return [tuple(keys[start : start + width]) for start in range(0, len(keys), width)]
+
+        def create_keys() -> tuple[int, ...]:
+            return tuple(map(pool.create_key, range(width)))
+
+        return ServiceSequence(
+            self._check_service,
+            list_keys,
+            lambda keys: read_key(keys[0]),
+            create_keys if pool.replaces_keys else None,
+        )
+
+    def _check_service(self, keys: Sequence[int]) -> ServiceSteps:
+        for key in keys:
+            yield from self._update_and_read(key)
+
+    def _update_and_read(self, key: int) -> ServiceSteps:
+        key_type = self._get_type(key)
+        if key_type == REGISTER:
+            yield from self._registers.check_service(key)
+            return
+        if key_type == LIST:
+            yield ServiceStep(lambda: invoke("append", next(self._elements), key=key))
+        else:
+            yield ServiceStep(invoke("increment", 1, key=key))
+        yield from read_key(key)
+
+    def _get_type(self, key: int) -> str:
+        return self._key_types[self._pool.find_slot(key) % len(self._key_types)]
 
 
 def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
@@ -167,6 +206,7 @@ def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Rando
         },
         roles=roles,
         supports_op_list=True,
+        service_sequence=source.make_service_sequence(),
     )
 
 

@@ -108,4 +108,6 @@ def build_lease_lock_workload(
         checkers={"lock": LockRecipeChecker(fenced=False, vocab=LEASE_VOCABULARY)},
         wrap_client=RecipeClientWrapper(LeaseLockClient, settings),
         workload_operations=frozenset({"acquire", "write", "release"}),
+        # The system chooses the lease, so `recovery_time` must cover it.
+        service_sequence=source.make_service_sequence(lease=0),
     )

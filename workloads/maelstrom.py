@@ -33,11 +33,13 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeStep, SubOp
 from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.stdio_node import Topology
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
+from weaklink.workloads.kafka import send_and_poll
 from weaklink.workloads.keys import (
     REGISTER_WRITES_PER_KEY,
     TRANSACTION_WRITES_PER_KEY,
@@ -49,6 +51,7 @@ from weaklink.workloads.register import (
     FeedbackGenerator,
     RegisterOpGenerator as Registers,
     RegisterOpMix,
+    read_key,
 )
 from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels, TxnOpGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
@@ -283,13 +286,26 @@ def _build_workload(
     )
 
 
+def _make_sequence(*requests: Op | Callable[[], Op]) -> ServiceSequence:
+    """Return a service sequence of independent requests, whose results the checker judges."""
+
+    def check_service(_key: Any) -> ServiceSteps:
+        for request in requests:
+            yield ServiceStep(request)
+
+    return ServiceSequence(check_service)
+
+
 def build_echo_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload in which nodes must echo each request's payload."""
     numbers = count(1)
     generator = gen.to_generator(lambda ctx: invoke("echo", f"Please echo {next(numbers)}"))
-    return _build_workload("echo", options, generator, EchoChecker(), {"echo"})
+    sequence = _make_sequence(invoke("echo", "Please echo 0"))
+    return _build_workload(
+        "echo", options, generator, EchoChecker(), {"echo"}, service_sequence=sequence
+    )
 
 
 def build_unique_ids_workload(
@@ -298,7 +314,12 @@ def build_unique_ids_workload(
     """Build a workload in which nodes must generate globally unique IDs."""
     generator = gen.repeat(invoke("generate"))
     return _build_workload(
-        "unique-ids", options, generator, LinearizabilityChecker(UniqueIdsModel()), {"generate"}
+        "unique-ids",
+        options,
+        generator,
+        LinearizabilityChecker(UniqueIdsModel()),
+        {"generate"},
+        service_sequence=_make_sequence(invoke("generate")),
     )
 
 
@@ -323,6 +344,7 @@ def build_lin_kv_workload(
         LinearizabilityChecker(CasRegisterModel(), require_unique_values=True),
         {"read", "write"},
         system_options={"timeout": "1s"},
+        service_sequence=pool.make_service_sequence(registers.check_service, read_key),
     )
 
 
@@ -354,6 +376,7 @@ def _build_add_read_workload(
         ),
         checker,
         {add_f, "read"},
+        service_sequence=_make_sequence(lambda: invoke(add_f, next_value()), invoke("read")),
         final_generator=_delay_until_recovered(
             gen.retry(
                 [invoke("read", node=n) for n in nodes], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
@@ -429,6 +452,7 @@ def _make_txn_factory(name: str, write_f: str) -> Callable[..., Workload]:
             source.make_transactions(),
             checker,
             {"txn"},
+            service_sequence=source.make_service_sequence(),
         )
 
     return build_workload
@@ -536,6 +560,7 @@ def build_kafka_workload(
             )
         ),
         wrap_client=MaelstromKafkaClient,
+        service_sequence=ServiceSequence(lambda log: send_and_poll(log, messages), lambda: logs),
     )
 
 

@@ -14,6 +14,12 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.service_check import (
+    MAX_BACKLOG,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
+)
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
@@ -124,6 +130,15 @@ def _make_queue_factory(
                 return invoke("enqueue", next(values), key=key)
             return invoke("dequeue", key=key)
 
+        def check_service(key: int) -> ServiceSteps:
+            enqueue = yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
+            for _ in range(MAX_BACKLOG):
+                dequeue = yield ServiceStep(
+                    invoke("dequeue", key=key), lambda value: value is not None
+                )
+                if dequeue.result == enqueue.invoke.value:
+                    return
+
         drains = [invoke("drain", key=key) for key in keys]
         return Workload(
             name=name,
@@ -136,6 +151,7 @@ def _make_queue_factory(
             workload_operations=frozenset({"enqueue", "dequeue"}),
             native_operations=frozenset({"enqueue", "dequeue", "drain"}),
             keys=len(keys),
+            service_sequence=ServiceSequence(check_service, lambda: keys),
         )
 
     return build_workload

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import count
+from math import isclose
 from random import Random
 from typing import Any, Literal, Protocol
 
@@ -20,7 +21,8 @@ from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Count, Options, Probability
-from weaklink.harness.client.served import was_answered
+from weaklink.harness.client.served import Outcome, classify_outcome
+from weaklink.harness.contracts.service_check import ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, key_node_pairs
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
@@ -52,9 +54,8 @@ class FinalKeyReads(Struct, frozen=True):
     The keys are read in rounds, each by all clients in parallel. A node is left out of later
     rounds if it served no read, or never answered one despite all retries. Waiting for it on each
     of thousands of keys would take hours, and the availability check reports its failures.
+    Transactions name no node, so any that keeps failing ends the reads.
 
-    That check does not follow the keys of transactions, and would take an unreadable one for a
-    brief outage if later rounds succeeded. Any failure of a transaction thus counts as no answer.
 
     Attributes:
         pool: The keys. It is first consulted when the final reads begin.
@@ -108,7 +109,7 @@ class FinalKeyReads(Struct, frozen=True):
         unanswered = tuple(other for other in self.unanswered if other != read)
         if event.type == OK:
             updated = replace(updated, serving=self.serving | {read.node})
-        elif read.f == "txn" or not was_answered(event):
+        elif read.f == "txn" or classify_outcome(event) is Outcome.NO_ANSWER:
             unanswered += (read,)
         return replace(updated, unanswered=unanswered)
 
@@ -147,6 +148,7 @@ class RegisterOpGenerator:
     ) -> None:
         self._pool = pool
         self._mix = mix
+        self._has_cas = not isclose(mix.read_ratio + mix.write_ratio, 1)
         self._rng = rng
         self._values = count(1) if values is None else values
         self._recent_values: dict[int, list[Any]] = {}  # newest last
@@ -181,6 +183,22 @@ class RegisterOpGenerator:
         self._recent_values[event.key] = [*earlier[1 - MAX_RECENT_VALUES :], value]
         if event.f != "read":
             self._pool.record_write(event.key)
+
+    def check_service(self, key: int) -> ServiceSteps:
+        """Write a register, compare-and-set it if the workload does that, and read it."""
+        write = yield ServiceStep(lambda: invoke("write", next(self._values), key=key))
+        if self._has_cas:
+            # Another session might not have seen the write yet.
+            yield ServiceStep(
+                lambda: invoke("cas", (write.invoke.value, next(self._values)), key=key),
+                client=write.invoke.process,
+            )
+        yield from read_key(key)
+
+
+def read_key(key: Any) -> ServiceSteps:
+    """Read a key as a step of the service check. The workload's checker judges the value."""
+    yield ServiceStep(invoke("read", key=key))
 
 
 class OpEventListener(Protocol):
@@ -288,6 +306,7 @@ def _build_workload(
         keys=options.keys,
         replaces_keys=pool.replaces_keys,
         supports_op_list=True,
+        service_sequence=pool.make_service_sequence(source.check_service, read_key),
     )
 
 

@@ -15,6 +15,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
@@ -79,15 +80,22 @@ def build_sequential_workload(
     unvisited_nodes = iter(nodes)
 
     def next_op(ctx: gen.Context) -> Op:
-        nonlocal last_key
         if last_key and rng.random() < read_ratio:
             return invoke(
                 "read",
                 max(1, last_key - rng.randrange(RECENT_KEYS)),
                 node=next(unvisited_nodes, UNSET),
             )
+        return make_write()
+
+    def make_write() -> Op:
+        nonlocal last_key
         last_key += 1
         return invoke("write", last_key)
+
+    def check_service(_key: Any) -> ServiceSteps:
+        write = yield ServiceStep(make_write)
+        yield ServiceStep(invoke("read", write.invoke.value), lambda result: None not in result[1])
 
     return Workload(
         name="sequential",
@@ -95,6 +103,7 @@ def build_sequential_workload(
         generator=gen.to_generator(next_op),
         final_generator=None,
         checkers={"sequential": SequentialChecker()},
+        service_sequence=ServiceSequence(check_service),
         wrap_client=RecipeClientWrapper(SequentialWorkloadClient, subkey_count),
         workload_operations=frozenset({"read", "write"}),
     )
@@ -136,16 +145,24 @@ def build_causal_workload(
     """
     steps = ("read-init", None), ("write", 1), ("read", None), ("write", 2), ("read", None)
 
+    keys = count(1)
+    unvisited_nodes = iter(nodes)
+
+    def check_service(_key: Any) -> ServiceSteps:
+        write = yield ServiceStep(lambda: invoke("write", 1, key=next(keys)))
+        yield ServiceStep(invoke("read", key=write.invoke.key), client=write.invoke.process)
+
     def ops_for_key(key: int) -> list[Op]:
-        node = nodes[key - 1] if key <= len(nodes) else UNSET
+        node = next(unvisited_nodes, UNSET)
         return [invoke(f, value, node=node) for f, value in steps]
 
     return Workload(
         name="causal",
         required_operations=frozenset({"read", "write"}),
-        generator=gen.concurrent(1, count(1), ops_for_key),
+        generator=gen.concurrent(1, keys, ops_for_key),
         final_generator=None,
         checkers={"causal": CausalChecker()},
+        service_sequence=ServiceSequence(check_service),
         wrap_client=CausalWorkloadClient,
         workload_operations=frozenset({"read", "write"}),
     )

@@ -16,6 +16,7 @@ from weaklink.harness.analysis.replica_lag import MAX_CATCH_UP_TIME, SetProgress
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.contracts.driver import REPLICAS_SETTLED
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
@@ -120,6 +121,10 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
             return invoke("elements", key=key)
         return invoke("add", next(elements), key=key)
 
+    def check_service(key: int) -> ServiceSteps:
+        yield ServiceStep(lambda: invoke("add", next(elements), key=key))
+        yield ServiceStep(invoke("elements", key=key))  # The final reads must show the element.
+
     final_reads = [invoke("elements", key=key, node=node) for key in keys for node in nodes]
     return Workload(
         name="set",
@@ -128,5 +133,6 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
         generator=gen.to_generator(next_op),
         supports_pinned_clients=True,
         final_generator=ReadUntilConverged(tuple(final_reads), retry_final_reads(final_reads)),
+        service_sequence=ServiceSequence(check_service, lambda: keys),
         checkers={"lost-writes": LostWritesChecker(allow_duplicates=options.duplicates)},
     )

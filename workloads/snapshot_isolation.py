@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import count
 from random import Random
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta
 
-from weaklink.checker.workloads.bank import BankChecker
+from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.workloads.bank import BankChecker, parse_balances
 from weaklink.checker.workloads.isolation_anomalies import LongForkChecker, WriteSkewChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import MAX_COUNT, Count, Probability
 from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, invoke
 from weaklink.workloads.register import retry_final_reads
+from weaklink.workloads.transactions import has_read
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
     RecipeClientWrapper,
@@ -85,6 +89,18 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
             "transfer", {"from": source, "to": target, "amount": rng.randint(1, max_transfer)}
         )
 
+    def check_service(_key: Any) -> ServiceSteps:
+        before = _read_balances((yield ServiceStep(invoke("read"))).result)
+        # A program may number its accounts from 1, and then rejects transfers with account 0.
+        known = [account for account in accounts if str(account) in (before or ())]
+        candidates = known if len(known) > 1 else accounts
+        source = max(candidates, key=lambda account: (before or {}).get(str(account)) or 0)
+        target = candidates[candidates.index(source) - 1]
+        yield ServiceStep(invoke("transfer", {"from": source, "to": target, "amount": 1}))
+        yield ServiceStep(
+            invoke("read"), lambda result: before is None or _read_balances(result) != before
+        )
+
     return Workload(
         name="bank",
         required_operations=frozenset({"txn"}),
@@ -94,7 +110,16 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
         checkers={"bank": BankChecker(0, accounts, negative=True)},
         wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),
         workload_operations=frozenset({"transfer", "read"}),
+        service_sequence=ServiceSequence(check_service),
     )
+
+
+def _read_balances(result: Any) -> dict[str, int | None] | None:
+    """Return the balance of each account, or None if the checker will reject the read's result."""
+    try:
+        return {str(account): balance for account, balance in parse_balances(result).items()}
+    except MalformedHistoryError:
+        return None
 
 
 class LongForkOptions(WorkloadOptions):
@@ -129,20 +154,33 @@ class LongForkOpGenerator:
             group = max(0, last_group - self._rng.randrange(RECENT_GROUPS))
             keys = range(group * self._group_size, (group + 1) * self._group_size)
             return invoke("txn", [["r", key, None] for key in self._rng.sample(keys, len(keys))])
+        return self._make_write()
+
+    def _make_write(self) -> Op:
         self._next_key += 1
         return invoke("txn", [["w", self._next_key - 1, 1]])
+
+    def check_service(self, _key: Any) -> ServiceSteps:
+        """Write the next key, and read its group until the write shows."""
+        written = (yield ServiceStep(self._make_write)).invoke.value[0][1]
+        first = written - written % self._group_size
+        others = [key for key in range(first, first + self._group_size) if key != written]
+        read = invoke("txn", [["r", key, None] for key in (written, *others)])
+        yield ServiceStep(read, partial(has_read, 1))
 
 
 def build_long_fork_workload(
     options: LongForkOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload of single writes and group reads."""
+    source = LongForkOpGenerator(options, rng)
     return Workload(
         name="long-fork",
         required_operations=frozenset({"txn"}),
-        generator=gen.to_generator(LongForkOpGenerator(options, rng)),
+        generator=gen.to_generator(source),
         final_generator=None,
         checkers={"long-fork": LongForkChecker()},
+        service_sequence=ServiceSequence(source.check_service),
     )
 
 
@@ -181,14 +219,20 @@ class AdyaOptions(WorkloadOptions):
 
 def build_adya_workload(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of pairs of mutually exclusive inserts, which detects write skew."""
+    keys = count(1)
+
+    def check_service(_key: Any) -> ServiceSteps:
+        yield ServiceStep(lambda: invoke("insert", [next(keys), EXCLUSIVE_ROWS[0]]))
+
     return Workload(
         name="adya",
         required_operations=frozenset({"txn"}),
         generator=gen.to_generator(
-            invoke("insert", [k, row]) for k in count(1) for row in EXCLUSIVE_ROWS
+            invoke("insert", [k, row]) for k in keys for row in EXCLUSIVE_ROWS
         ),
         final_generator=None,
         checkers={"adya": WriteSkewChecker()},
         wrap_client=AdyaInsertClient,
         workload_operations=frozenset({"insert"}),
+        service_sequence=ServiceSequence(check_service),
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Annotated
@@ -14,9 +15,11 @@ from weaklink.checker.models.register import RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import Count, OptionCode, OptionError, Probability
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
+from weaklink.workloads.register import read_key
 
 
 class _LoadOpGenerator:
@@ -38,6 +41,10 @@ class _LoadOpGenerator:
     def mix_ops(self, read_ratio: float) -> Callable[[gen.Context], Op]:
         """Return a function that generates a read with probability `read_ratio`, else a write."""
         return lambda ctx: self.read(ctx) if self._rng.random() < read_ratio else self.write(ctx)
+
+    def write_and_read(self, key: int) -> ServiceSteps:
+        yield ServiceStep(lambda: invoke("write", next(self._values), key=key))
+        yield from read_key(key)
 
     def _random_key(self) -> int:
         return 1 + int(self._rng.random() * self._key_count)
@@ -79,6 +86,11 @@ def build_load_workload(options: LoadOptions, *, nodes: Sequence[NodeId], rng: R
         ops = gen.reserve(options.writers, writes, gen.to_generator(source.read))
     else:
         ops = gen.to_generator(source.read)
+
+    keys = partial(numbered_keys, options.keys)
+    sequence = ServiceSequence(read_key, keys)
+    if options.writers or options.read_ratio not in (UNSET, 1):
+        sequence = ServiceSequence(source.write_and_read, keys, read_key)
     return Workload(
         name="load",
         required_operations=frozenset({"read", "write"}),
@@ -86,4 +98,5 @@ def build_load_workload(options: LoadOptions, *, nodes: Sequence[NodeId], rng: R
         final_generator=None,
         checkers={"linearizable": LinearizabilityChecker(RegisterModel())},
         supports_op_list=True,
+        service_sequence=sequence,
     )

@@ -7,6 +7,7 @@ identifies the write that it observed.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Annotated, Any
@@ -14,6 +15,7 @@ from typing import Annotated, Any
 from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count, OneOrMany, Probability, ScalarType
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
@@ -140,6 +142,31 @@ class TxnOpGenerator:
         starts = range(0, len(reads), self._max_length)
         return [invoke("txn", reads[start : start + self._max_length]) for start in starts]
 
+    def make_service_sequence(self) -> ServiceSequence:
+        """Return the sequence that commits a write, and then a read of it."""
+
+        def read(key: int) -> ServiceSteps:
+            yield ServiceStep(invoke("txn", [["r", key, None]]))
+
+        def write_and_read(key: int) -> ServiceSteps:
+            write = yield ServiceStep(
+                lambda: invoke("txn", [[self._write_f, key, next(self._values)]])
+            )
+            value = write.invoke.value[0][2]
+            yield ServiceStep(invoke("txn", [["r", key, None]]), partial(has_read, value))
+
+        return self._pool.make_service_sequence(write_and_read, read)
+
+
+def has_read(value: Any, micro_ops: Any) -> bool:
+    """Return whether the first read of a transaction found `value`, alone or in a list."""
+    match micro_ops:
+        case [[_, _, [*elements]], *_]:
+            return value in elements
+        case [[_, _, found], *_]:
+            return bool(found == value)
+    return True  # The transaction checker reports a malformed result.
+
 
 def build_append_workload(
     options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
@@ -171,4 +198,5 @@ def _build_workload(
         checkers={"transactions": checker},
         server_rate=SERVER_RATE,
         supports_op_list=True,
+        service_sequence=source.make_service_sequence(),
     )

@@ -23,6 +23,7 @@ from msgspec import UNSET, Meta
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import OptionCode, OptionError, Probability
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
@@ -139,6 +140,25 @@ class ZnodeOpGenerator:
             self._synced_nodes[event.process] = invocation.node
         elif event.f not in ("sync", "close"):
             self.tree.record_completion(event, invocation.value)
+
+    def check_service(self, _key: Any) -> ServiceSteps:
+        """Create a znode, apply each operation to it in the same session, and delete it."""
+        create = yield ServiceStep(
+            lambda: invoke(*self._make_create(f"/check-{next(self._values)}", ""))
+        )
+        path = create.invoke.value[0]
+        optional = self._options.list_optional_operations()
+        ops = [invoke("setData", [path, self._next_data(), 0])]
+        if "multi" in optional:
+            ops.append(invoke("multi", [["setData", path, self._next_data(), 1]]))
+        if "sync" in optional:
+            ops.append(invoke("sync", path))
+        ops += [invoke(f, path) for f in READ_OPS]
+        ops.append(invoke("delete", [path, ANY_VERSION]))
+        if "close" in optional:
+            ops.append(invoke("close"))
+        for op in ops:
+            yield ServiceStep(op, client=create.invoke.process)
 
     # --- reads
 
@@ -290,6 +310,7 @@ def build_tree_workload(options: TreeOptions, *, nodes: Sequence[NodeId], rng: R
         checkers={"zookeeper": ZooKeeperChecker()},
         pipeline=options.pipeline,
         supports_op_list=True,
+        service_sequence=ServiceSequence(source.check_service),
     )
 
 

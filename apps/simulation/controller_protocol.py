@@ -9,6 +9,8 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import (
+    CheckHealthCommand,
+    CompareReplicasCommand,
     DriverCommand,
     DumpStacksCommand,
     InjectCommand,
@@ -54,12 +56,19 @@ class WireCommand(Struct, frozen=True, array_like=True):
     """The compact encoding of a `DriverCommand`.
 
     With an `op`, `thread_or_time` is the client thread, or -1 for the nemesis. Without one, it is
-    the time to wake up at, or -1 to stop the run.
+    the time to wake up at, or a key of `_PLAIN_COMMANDS`.
     """
 
     thread_or_time: int
     op: Op | None = None
 
+
+_PLAIN_COMMANDS: dict[int, DriverCommand] = {
+    -1: StopCommand(),
+    -2: CompareReplicasCommand(),
+    -3: CheckHealthCommand(),
+}
+_PLAIN_COMMAND_NUMBERS = {type(command): number for number, command in _PLAIN_COMMANDS.items()}
 
 encode = msgspec.msgpack.Encoder().encode
 decode_call = msgspec.msgpack.Decoder(InterpreterCall).decode
@@ -78,7 +87,9 @@ def _to_wire(command: DriverCommand) -> WireCommand:
         return WireCommand(command.thread, command.op)
     if isinstance(command, InjectCommand):
         return WireCommand(-1, command.op)
-    return WireCommand(command.time if isinstance(command, WakeCommand) else -1)
+    if isinstance(command, WakeCommand):
+        return WireCommand(command.time)
+    return WireCommand(_PLAIN_COMMAND_NUMBERS[type(command)])
 
 
 def decode_commands(data: bytes) -> list[DriverCommand]:
@@ -88,7 +99,7 @@ def decode_commands(data: bytes) -> list[DriverCommand]:
 def _from_wire(wire: WireCommand) -> DriverCommand:
     """Convert a command from the compact form in which it was sent between processes."""
     if wire.op is None:
-        return StopCommand() if wire.thread_or_time < 0 else WakeCommand(wire.thread_or_time)
+        return _PLAIN_COMMANDS.get(wire.thread_or_time) or WakeCommand(wire.thread_or_time)
     return (
         InjectCommand(wire.op)
         if wire.thread_or_time < 0

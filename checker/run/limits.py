@@ -5,32 +5,31 @@ docs/reference/performance.md states the semantics.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from functools import cached_property, partial
+from collections.abc import Sequence
+from functools import partial
 from math import ceil
 from typing import Any, NamedTuple
 
-from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
-from weaklink.checker.run.availability import MIN_RECOVERY_TIME
-from weaklink.checker.run.recovery import RecoveryAnalysis
 from weaklink.harness.analysis.fault_intervals import find_fault_attempts, find_fault_intervals
+from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.analysis.outages import (
     Outage,
     describe_outage,
     describe_sparse_failures,
     find_longest_failure_series,
     find_longest_outage,
+    list_measured_requests,
 )
 from weaklink.harness.analysis.performance import MIN_REQUESTS, find_percentile
 from weaklink.harness.analysis.phases import IMPRECISION_REASON, PhasedRequests, split_into_phases
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.client.served import is_answer, was_sent
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.history import History
 
 MIN_SUCCESSES = 5  # A throughput is measured if this many operations succeeded, or should have.
 _PERCENTILES = {"p50": 50, "p95": 95, "p99": 99, "max_latency": 100}
@@ -63,8 +62,6 @@ class LimitChecker:
         limits: The limits.
         time_limit: The plan's time limit, in nanoseconds.
         listed_ops: The length of the plan's `ops`, if it has that key.
-        placement: The node of each client.
-        analysis_class: Decides which unserved requests another node could have served.
     """
 
     name = LIMITS_CHECK
@@ -74,19 +71,15 @@ class LimitChecker:
         limits: Sequence[PerformanceLimit],
         time_limit: Nanos,
         listed_ops: int | None = None,
-        placement: ClientPlacement = UNKNOWN_PLACEMENT,
-        analysis_class: type[RecoveryAnalysis] = RecoveryAnalysis,
     ) -> None:
         self._limits = limits
         self._time_limit = time_limit
         self._listed_ops = listed_ops
-        self._placement = placement
-        self._analysis_class = analysis_class
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Return a finding for each breached bound, or else for each that was not measured."""
         requests = split_into_phases(history, self._time_limit, self._listed_ops)
-        run = _MeasuredRun(history, requests, self._placement, self._analysis_class)
+        run = _MeasuredRun(history, requests)
         statements = []
         findings: dict[Verdict, list[Finding]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
         for limit in self._limits:
@@ -146,20 +139,18 @@ class _MeasuredRun:
         self,
         history: History,
         requests: PhasedRequests,
-        placement: ClientPlacement,
-        analysis_class: type[RecoveryAnalysis],
     ) -> None:
         self._history = history
         self._requests = requests
-        self._placement = placement
-        self._analysis_class = analysis_class
 
     def assess(self, limit: PerformanceLimit, bound: str, value: float) -> _Assessment:
         """Compare the run with the key `bound` of a limit."""
-        sent = list(_select_sent(self._history.calls, limit.operation))
+        sent = _select_operation(
+            get_ledger(self._history).select(RunStage.WORKLOAD), limit.operation
+        )
         if not sent:
             return _Assessment(Verdict.UNKNOWN, "no request was sent")
-        if not any(call.completion and is_answer(call.completion) for call in sent):
+        if not any(request.is_served for request in sent):
             return _Assessment(Verdict.INVALID, "no request was served in the whole run")
         if not self._requests.measure_duration(limit.phase):
             return _Assessment(Verdict.UNKNOWN, "the run has no such phase")
@@ -236,9 +227,9 @@ class _MeasuredRun:
 
     def _assess_outages(self, limit: PerformanceLimit, allowed: Nanos) -> _Assessment:
         faults = find_fault_intervals(self._history)
-        calls = self._calls_showing_availability
+        requests = list_measured_requests(self._history)
         clip = partial(self._clip_to_phase, limit.phase)
-        scope, longest = find_longest_outage(self._history, faults, calls, limit.operation, clip)
+        scope, longest = find_longest_outage(requests, faults, limit.operation, clip)
         if longest.length > allowed:
             faults += find_fault_attempts(self._history)
             observation = f"an outage lasted {describe_outage(scope, longest, faults)}"
@@ -247,7 +238,7 @@ class _MeasuredRun:
         if not self._requests.select(limit.phase, limit.operation).requests:
             return _Assessment(Verdict.UNKNOWN, "no request was sent")
 
-        selected = list(_select_sent(calls, limit.operation))
+        selected = _select_operation(requests, limit.operation)
         started = self._requests.periods[0].start
         scope, series = find_longest_failure_series(selected, started, clip=clip)
         if series.length > allowed:
@@ -260,13 +251,6 @@ class _MeasuredRun:
             )
         observation = f"the longest outage was {format_duration(longest.length)}"
         return _Assessment(Verdict.VALID, observation)
-
-    @cached_property
-    def _calls_showing_availability(self) -> list[Call]:
-        """The calls, except those that failed at one node while another one served."""
-        calls = self._history.calls
-        analysis = self._analysis_class(calls, self._history, self._placement, MIN_RECOVERY_TIME)
-        return [call for call in calls if call.invoke.index not in analysis.served_elsewhere]
 
     def _clip_to_phase(self, phase: RunPhase, outage: Outage) -> Outage:
         """Return the part of an outage that counts for a phase. It may have the length 0."""
@@ -284,7 +268,5 @@ class _MeasuredRun:
         return longest
 
 
-def _select_sent(calls: Sequence[Call], operation: str | None) -> Iterator[Call]:
-    for call in calls:
-        if operation in (call.invoke.f, None) and was_sent(call.last_op):
-            yield call
+def _select_operation(requests: Sequence[LedgerEntry], operation: str | None) -> list[LedgerEntry]:
+    return [request for request in requests if operation in (request.call.invoke.f, None)]

@@ -1,695 +1,465 @@
-"""Compare the outcomes of each operation before the faults with those afterwards.
+"""Give the verdict on recovery, from the report of the service check and from the ledger.
 
-`RecoveryAnalysis` applies the rule in `disruptions.py` to groups of requests. The checker uses it
-for its verdict, and `RecoveryWatcher` to decide how long clients continue. The semantics are under
-"Recovery after faults" in docs/reference/checkers.md.
+The rules are in docs/reference/recovery.md.
 """
 
 from __future__ import annotations
 
 import math
-import sys
-from bisect import bisect_left
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from enum import IntEnum, auto
-from functools import cached_property
-from itertools import groupby
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import Any
 
-from msgspec import UNSET, Struct
-from msgspec.structs import replace
+from msgspec import UNSET
 
-from weaklink.checker.base.intervals import merge_intervals
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.run.attempts import (
-    MIN_SAMPLE,
-    Attempt,
-    ClientPlacement,
-    Excuse,
-    list_attempts,
-    serve_concurrently,
-)
-from weaklink.checker.run.disruptions import (
-    ANY,
-    MIN_FAILURES,
-    SIGNIFICANCE,
-    OutcomeStandard,
-    find_bad_periods,
-)
-from weaklink.checker.run.value_references import (
-    ValueReference,
-    find_value_references,
-    scalar_fields,
-)
-from weaklink.harness.analysis.absent_nodes import find_last_member_change
+from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.harness.analysis.absent_nodes import find_exempt_nodes, find_last_member_change
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, find_fault_intervals
-from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import (
-    READ_ONLY_TXN,
-    WRITING_TXN,
-    classify_operation,
-    is_access_denied,
-    is_outage_error,
-    is_served,
-    may_block,
-    was_sent,
+from weaklink.harness.analysis.fault_intervals import (
+    FaultInterval,
+    find_fault_intervals,
+    nemesis_events,
 )
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
+from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_ledger
+from weaklink.harness.analysis.outages import find_failure_series
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.client.served import Outcome, may_block
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.service_check import (
+    MIN_FAILURES,
+    MIN_RECOVERY_TIME,
+    SERVICE_TIMEOUT,
+    RecoveryRule,
+    RunStage,
+    ServiceFailure,
+    ServiceSymptom,
+)
+from weaklink.harness.history.formatting import format_value, join_with_conjunction
+from weaklink.harness.history.history import History
 
-# How many of the latest requests show the current failure rate. A system that lost everything ends
-# with about this many records, so the number must not be a common page size.
-RECENT_REQUESTS = 33
-_RECENT_TOLERANCE = 1.5  # By what factor that rate may exceed the one before the faults.
-_MAX_USUAL_SHARE = 0.9  # Even a system that never failed before may lose a few requests.
+RecoveryProblem = Violation | Finding | Gap
 
-
-class RequestGroup(Struct, frozen=True):
-    """The requests of one operation type, node or key. An empty field matches all requests.
-
-    If `created_before` is set, `key` is the name of a field. The group then has the requests in
-    which that field refers to a value from before this time.
-    """
-
-    f: str = ""
-    node: NodeId = ""
-    key: str = ""
-    created_before: Nanos | None = None
-
-
-ALL_REQUESTS = RequestGroup()
-
-
-class Disruption(Struct, frozen=True):
-    """A period in which a group of requests did worse than before the faults.
-
-    Attributes:
-        failures: The completions of the requests that did badly.
-        attempts: The number of requests in the period.
-        last_failure: When the last of them was sent.
-        is_total: Whether all of the second half failed.
-        is_over: Whether the group did well again afterwards.
-        is_overdue: Whether the period demonstrably outlasted the time allowed for recovery.
-        last_served: When the group was last served before the period or, if it is total, before
-            its end. It is 0 if the group never was.
-        next_served: When the group was served again, or 0.
-        has_baseline: Whether the run shows that the group normally does better.
-    """
-
-    group: RequestGroup
-    failures: Sequence[Op]
-    attempts: int
-    last_failure: Nanos
-    is_total: bool
-    is_over: bool
-    is_overdue: bool
-    last_served: Nanos
-    next_served: Nanos
-    has_baseline: bool = True
+MORE_REQUESTS_REMEDY = (
+    "Leave more time before the first fault and after the last, for example with `at: 5s` and "
+    "`duration: 1s` on the fault and `time_limit: 60s` in the plan. If an operation is rare, "
+    "increase its `weight` or the plan's `rate`."
+)
+_SMOKE_REMEDY = "Run the plan with `--smoke` to see each request and its response."
 
 
-class SampleDepth(IntEnum):
-    """How much clients observe after the faults, if they meet no disruption."""
-
-    OPERATIONS = auto()  # One served request of each operation, and no node that still fails.
-    NODES = auto()  # The same at each node, and recent requests that do as well as before.
-
-
-class RecoveryAnalysis:
-    """Compares how requests were served before the first fault and after the last one.
+class RecoveryVerdict:
+    """Applies the rules for recovery to a history that has a service check.
 
     Args:
-        calls: The clients' calls, in the order of their invocations.
-        nemesis: A history with the events of the nemesis. All faults must have ended.
-        placement: The node of each client.
+        history: The history.
         limit: The time allowed for recovery, in nanoseconds.
-
-    Attributes:
-        faults_end: When the last fault ended, or 0 if there were no faults.
-        delays_end: When the last message or sync that a fault had delayed was due, but at least
-            `faults_end`. The time allowed for recovery counts from then.
+        data: The check's result data, to which the evidence is added.
+        allow_late_recovery: Whether a recovery after `limit` is only a warning.
     """
 
     def __init__(
-        self, calls: Sequence[Call], nemesis: History, placement: ClientPlacement, limit: Nanos
+        self, history: History, limit: Nanos, data: dict[str, Any], *, allow_late_recovery: bool
     ) -> None:
-        self._calls = calls
-        self._nemesis = nemesis
-        self._placement = placement
+        self._history = history
         self._limit = limit
-        self._faults = find_fault_intervals(nemesis)
-        self._faults_start = min((fault.start for fault in self._faults), default=sys.maxsize)
-        last_change = find_last_member_change(nemesis)  # A heal that fails is repeated.
-        self.faults_end = max([last_change, *(fault.end for fault in self._faults)])
-        self.delays_end = max([last_change, *(fault.delays_end for fault in self._faults)])
-        self._damaged_nodes = DamagedNodes(nemesis).list_at()
-        self._all_attempts = list_attempts(calls, nemesis, placement)
-        self._attempts = [
-            attempt
-            for attempt in self._all_attempts
-            if attempt.excuse not in (Excuse.DAMAGED_NODE, Excuse.REMOVED_NODE)
-        ]
-        self._by_f = group_by(self._attempts, lambda attempt: attempt.kind)
-        # Failures before the first response belong to the start of the system.
-        self._serving_since = next(
-            (attempt.invoke.time for attempt in self._attempts if attempt.served), 0
-        )
-
-    @cached_property
-    def disruptions(self) -> list[Disruption]:
-        """The periods of unserved requests after the faults, those of the widest groups first."""
-        if all(attempt.completion.type == OK for attempt in self._after(self._attempts)):
-            return []
-        found: list[Disruption] = []
-        for group, attempts in self._operation_groups:
-            found += self._find_disruptions(group, attempts)
-        for group, attempts in self._commit_groups:
-            usual = estimate_usual_share(attempts, self._after(attempts), is_unserved)
-            found += self._find_unserved(group, attempts, OutcomeStandard(usual, ANY))
-        for groups in (self._home_node_groups, self._group_by_named_node()):
-            for group, attempts in groups.items():
-                at_node = self._find_disruptions(group, attempts)
-                if at_node and not _has_worked_with_peer(group, groups):
-                    at_node = list(map(_without_baseline, at_node))
-                found += at_node
-
-        found.sort(key=lambda disruption: bool(disruption.group.key))
-        return [
-            replace(disruption, is_over=True)
-            if any(_ends_with(disruption, other) for other in found)
-            else disruption
-            for disruption in found
+        self._data = data
+        self._allow_late_recovery = allow_late_recovery
+        self._ledger = get_ledger(history)
+        self._report = self._ledger.report
+        self._faults = find_fault_intervals(history)
+        last_change = find_last_member_change(history)  # A heal that fails is repeated.
+        self._faults_end = max([last_change, *(fault.end for fault in self._faults)])
+        # The limit counts from when the last message or sync that a fault had delayed was due.
+        self._healed_at = max([last_change, *(fault.delays_end for fault in self._faults)])
+        exempt = find_exempt_nodes(history)
+        self._requests = [
+            request
+            for request in self._ledger.requests
+            if request.end >= self._faults_end and request.stage is not RunStage.BASELINE
+            if request.is_served or request.node not in exempt
         ]
 
-    @cached_property
-    def served_elsewhere(self) -> set[int]:
-        """The indices of failed requests to a named node, for a key that another node serves.
-
-        The other node must have served its last such request, and before this one failed. Final
-        reads keep asking a node that does not serve, which is no outage of the system.
-        """
-        named = [attempt for attempt in self._after(self._all_attempts) if attempt.invoke.node]
-        indices = set()
-        by_key = group_by(named, lambda attempt: (attempt.kind, str(attempt.invoke.key)))
-        for sent in by_key.values():
-            last_attempts = {attempt.node: attempt for attempt in sent}
-            served_at = [last.invoke.time for last in last_attempts.values() if last.served]
-            since = min(served_at, default=sys.maxsize)
-            for attempt in sent:
-                if not attempt.served and attempt.completion.time >= since:
-                    indices.add(attempt.invoke.index)
-        return indices
-
-    def list_final_failures(self) -> list[Attempt]:
-        """Return the failures since the last fault that no success of their operation followed."""
-        failures = []
-        for attempts in self._by_f.values():
-            served_at = [attempt.completion.time for attempt in attempts if attempt.served]
-            # `EvidenceChecker` decides whether a custom operation has to work at all.
-            if served_at or attempts[0].completion.served is UNSET:
-                since = max([self.faults_end, *served_at])
-                failures += [attempt for attempt in attempts if attempt.completion.time > since]
-        return failures
-
-    def list_unserved_operations(self) -> list[str]:
-        """Return the operations that were sent after the last fault, but never succeeded then."""
-        failing = {attempt.kind for attempt in self.list_final_failures()}
-        requests = {kind: self._by_f[kind] for kind in failing}
-        requests |= {group.f: attempts for group, attempts in self._commit_groups}
-        return sorted(
-            kind
-            for kind, attempts in requests.items()
-            if self._after(attempts) and not count_served(self._after(attempts))
-        )
-
-    def count_excuses(self) -> dict[str, int]:
-        """Count the unserved requests of a run that passes, by why each does not fail the run."""
-        disturbed = merge_intervals(find_disturbed_periods(self._nemesis))
-        recovered_at = self.faults_end + (self.time_to_recover() or 0)
-        final = {attempt.invoke.index for attempt in self.list_final_failures()}
-
-        def find_excuse(attempt: Attempt) -> Excuse:
-            sent = attempt.invoke.time
-            if attempt.excuse:
-                return attempt.excuse
-            if attempt.invoke.index in final and sent >= self.faults_end:
-                return Excuse.FINAL
-            ends = [end for start, end in disturbed if start <= attempt.completion.time]
-            if not ends:
-                return Excuse.STARTUP if sent < self._serving_since else Excuse.TRANSIENT
-            if sent <= ends[-1]:
-                return Excuse.FAULT
-            if sent <= ends[-1] + self._limit or self.faults_end <= sent <= recovered_at:
-                return Excuse.RECOVERY
-            return Excuse.TRANSIENT
-
-        counts = Counter(map(find_excuse, filter(is_unserved, self._all_attempts)))
-        return {excuse.value: counts[excuse] for excuse in Excuse if counts[excuse]}
-
-    def has_early_fault(self) -> bool:
-        """Return whether the first fault came before each node could show its usual behavior."""
-        needed = MIN_SAMPLE * len(self._placement.nodes)
-        return bool(self._faults) and len(self._before(self._attempts)) < needed
-
-    def needs_requests(self, depth: SampleDepth) -> bool:
-        """Return whether a disruption continues, or the requests are too few to rule one out."""
-        if any(not disruption.is_over for disruption in self.disruptions):
-            return True
-        if not self._faults:
-            return False
-        if self._is_still_failing():
-            return True
-        if depth is SampleDepth.OPERATIONS:
-            return False
-        if any(not count_served(self._after(sent)) for sent in self._list_home_requests()):
-            return True
-
-        # A follower refuses a pinned writer for good, and that client was idle before the faults.
-        attempts = [
-            attempt for attempt in self._attempts if not (attempt.excuse and attempt.invoke.node)
-        ]
-        before = self._before(attempts)
-        failure_rate = 1 - count_served(before) / len(before) if before else 0
-        recent = attempts[-RECENT_REQUESTS:]
-        tolerated = math.ceil(RECENT_REQUESTS * failure_rate * _RECENT_TOLERANCE)
-        return len(recent) - count_served(recent) > tolerated
-
-    def time_to_recover(self) -> Nanos | None:
-        """Return the time from the end of the last fault until all disruptions were over.
-
-        Returns None if no request was served after that fault.
-        """
-        last_failure = max(
-            (disruption.last_failure for disruption in self.disruptions), default=self.faults_end
-        )
-        ends = [
-            attempt.completion.time for attempt in self._after(self._attempts) if attempt.served
-        ]
-        if not ends:
+    def find_lasting_problem(self) -> RecoveryProblem | None:
+        """Return the verdict on a failure of the service check or of a final read, if any."""
+        if gap := find_unhealed_fault(self._faults, self._data):
+            return gap
+        failure = self._report.failure or self._find_failed_final_read()
+        if failure is None:
             return None
-        return (
-            min((end for end in ends if end >= last_failure), default=last_failure)
-            - self.faults_end
-        )
+        if failure.symptom is ServiceSymptom.NOT_REPEATED:
+            reason = f"no `{failure.operation}` succeeded after the last fault"
+            return report_unchecked_recovery(reason, MORE_REQUESTS_REMEDY, self._data)
 
-    def is_upper_bound(self) -> bool:
-        """Return whether the system may have recovered unobserved, while clients were idle."""
-        after = self._after(self._attempts)
-        return bool(after) and after[0].invoke.time - self.faults_end > SECOND
-
-    def list_refusing_nodes(self) -> list[NodeId]:
-        """Return the damaged nodes, except those that served all their requests after the limit."""
-
-        def has_recovered(node: NodeId) -> bool:
-            outcomes = [
-                is_served(call.completion) and call.served_by in ("", node)
-                for call in self._calls
-                if call.completion is not None and was_sent(call.completion)
-                if self._placement.find_node(call.invoke) == node
-                if call.invoke.time > self.faults_end + self._limit
-            ]
-            return bool(outcomes) and all(outcomes)
-
-        return sorted(node for node in self._damaged_nodes if not has_recovered(node))
-
-    def _is_still_failing(self) -> bool:
-        """Return whether the latest request of an operation or to a node failed without excuse."""
-        latest = [sent[-1] for sent in self._list_home_requests()]
-        latest += self.list_final_failures()
-        if any(not attempt.served and not attempt.excuse for attempt in latest):
-            return True
-        if self.list_unserved_operations():
-            return True
-        return any(
-            not sent[-1].served and not count_served(self._after(sent))
-            for _, sent in (*self._operation_groups, *self._commit_groups)
-        )
-
-    def _list_home_requests(self) -> list[list[Attempt]]:
-        """Return the requests of each node's clients, for the nodes that must serve them."""
-        last_attempts = {attempt.node: attempt for attempt in self._all_attempts}
-        return [
-            attempts
-            for group, attempts in self._home_node_groups.items()
-            if not group.f and not last_attempts[group.node].excuse
-        ]
-
-    def _before(self, attempts: Sequence[Attempt]) -> list[Attempt]:
-        started = sent_since(attempts, self._serving_since)
-        return [attempt for attempt in started if attempt.completion.time < self._faults_start]
-
-    def _after(self, attempts: Sequence[Attempt], delay: Nanos = 0) -> Sequence[Attempt]:
-        return sent_since(attempts, self.faults_end + delay)
-
-    def _compare(
-        self,
-        group: RequestGroup,
-        attempts: Sequence[Attempt],
-        is_bad: Callable[[Attempt], bool],
-        standard: OutcomeStandard,
-        since: Nanos,
-        delays_end: Nanos = 0,
-    ) -> Iterator[Disruption]:
-        """Yield the periods since `since` in which a group's requests fell short of `standard`.
-
-        The time allowed for recovery does not begin before `delays_end`.
-        """
-        sent = sent_since(attempts, since)
-        times = [attempt.invoke.time for attempt in sent]
-        outcomes = [not is_bad(attempt) for attempt in sent]
-        earliest = max(since, delays_end)
-        for period in find_bad_periods(times, outcomes, standard, earliest, self._limit):
-            start = period.start
-            stop = period.stop
-            is_total = not any(outcomes[(start + stop) // 2 : stop])
-            earlier = attempts[: len(attempts) - len(sent) + (stop if is_total else start)]
-            yield Disruption(
-                group,
-                failures=[attempt.completion for attempt in sent[start:stop] if is_bad(attempt)],
-                attempts=stop - start,
-                last_failure=times[stop - 1],
-                is_total=is_total,
-                is_over=period.is_over,
-                is_overdue=period.is_overdue,
-                last_served=max(
-                    (attempt.completion.time for attempt in earlier if not is_bad(attempt)),
-                    default=0,
-                ),
-                next_served=sent[stop].completion.time if stop < len(sent) else 0,
+        request = _find_request(self._ledger, failure)
+        message = _describe_failure(self._ledger, failure)
+        if damaged := self._list_failing_damaged_nodes():
+            return explain_outage_after_corruption(message, damaged)
+        if request and (doubt := self._find_doubt(failure, request)):
+            reason, remedy = doubt
+            return FindingCode.RECOVERY_NOT_OBSERVED.finding(
+                f"{message}, but {reason}", remedy=remedy, operations=failure.operation
             )
+        return self._make_violation(failure, request, message)
 
-    def _find_unserved(
-        self, group: RequestGroup, attempts: Sequence[Attempt], standard: OutcomeStandard
-    ) -> list[Disruption]:
-        return list(
-            self._compare(group, attempts, is_unserved, standard, self.faults_end, self.delays_end)
+    def _find_failed_final_read(self) -> ServiceFailure | None:
+        """Return a final read that never succeeded, unless a node left it to another."""
+        reads = [
+            request
+            for request in self._requests
+            if request.stage is RunStage.FINAL_READS
+            if request.call.invoke.node or is_read(request.call.invoke)
+        ]
+        if all(read.outcome is Outcome.OK for read in reads):
+            return None
+        # A system may answer with any error for a key that was never written.
+        known_keys = {str(request.key) for request in self._ledger.requests if request.call.is_ok}
+        by_object = group_by(
+            reads, lambda read: (read.operation, str(read.key), str(read.call.invoke.value))
         )
-
-    def _find_disruptions(
-        self, group: RequestGroup, attempts: Sequence[Attempt]
-    ) -> list[Disruption]:
-        """Return the disruptions of a group, followed by those of its keys."""
-        after = self._after(attempts)
-        if len(after) - count_served(after) < MIN_FAILURES:
-            return []
-        found = self._find_unserved(group, attempts, self._require_half(group, attempts))
-        if len(self._before(attempts)) < MIN_SAMPLE:  # A low share may be normal.
-            found = [period if period.is_total else _without_baseline(period) for period in found]
-        peers = [*self._before(attempts), *after] if self._faults else attempts
-
-        # A brief burst of failures is ignored only if the run shows that it ended.
-        if all(disruption.is_over for disruption in found) and not after[-1].served:
-            usual = estimate_usual_share(peers, after, is_unserved)
-            standard = OutcomeStandard(usual, ANY, min_duration=0)
-            bursts = self._find_unserved(group, attempts, standard)
-            found += [burst for burst in bursts if not burst.is_over]
-
-        if not (group.f and count_served(peers)):
-            return found
-        keys = self._group_by_key(group, attempts)
-        for key_group, sent in keys.items():
-            # A key that was never written may be rejected as unknown.
-            exists = any(attempt.served or is_outage_error(attempt.completion) for attempt in sent)
-            if exists and len(sent) - count_served(sent) >= MIN_FAILURES:
-                usual = estimate_usual_share(peers, self._after(sent), is_unserved)
-                significance = SIGNIFICANCE / (len(keys) * len(sent))
-                standard = OutcomeStandard(usual, ANY, significance=significance)
-                found += self._find_unserved(key_group, sent, standard)
-        return found
-
-    @cached_property
-    def _operation_groups(self) -> list[tuple[RequestGroup, list[Attempt]]]:
-        """The requests that show whether any node serves: all together, and by operation.
-
-        A failure at one node while another serves is left to the groups of that node. An operation
-        that never worked is left to `list_unserved_operations` and the plan's thresholds.
-        """
-        attempts = [
-            attempt
-            for attempt in self._omit_misdirected(self._attempts)
-            if attempt.invoke.index not in self.served_elsewhere
-        ]
-        by_kind = group_by(attempts, lambda attempt: RequestGroup(attempt.kind))
-        groups = [(ALL_REQUESTS, attempts), *by_kind.items()]
-        return [(group, sent) for group, sent in groups if count_served(sent)]
-
-    @cached_property
-    def _commit_groups(self) -> list[tuple[RequestGroup, list[Attempt]]]:
-        """The transactions of each kind, of which only those that committed count as served.
-
-        A healthy system may abort any share of its transactions, but not all of them.
-        """
-        return [
-            (group, [replace(attempt, served=attempt.completion.type == OK) for attempt in sent])
-            for group, sent in self._operation_groups
-            if group.f in (READ_ONLY_TXN, WRITING_TXN)
-        ]
-
-    def _require_half(self, group: RequestGroup, attempts: Sequence[Attempt]) -> OutcomeStandard:
-        """Require half of the share that was served before the faults, or any without faults.
-
-        A node that had too few requests before the faults is compared with the whole system.
-        """
-        if not self._faults or not count_served(self._after(attempts)):
-            return OutcomeStandard(_MAX_USUAL_SHARE, ANY)
-        sample: Sequence[Attempt] = self._before(attempts)
-        if group.node and len(sample) < MIN_SAMPLE:
-            sample = self._after(self._by_f[group.f] if group.f else self._attempts)
-        usual = 1.0
-        if len(sample) >= MIN_SAMPLE:  # Underestimate it, the more so the fewer requests it has.
-            usual = max(count_served(sample), 1) / (len(sample) + 1)
-        return OutcomeStandard(min(usual, _MAX_USUAL_SHARE), usual / 2)
-
-    def _omit_misdirected(self, attempts: Sequence[Attempt]) -> list[Attempt]:
-        """Omit the requests that went to one node while it was another's turn to serve them.
-
-        If only the leader serves, the share would otherwise depend on how many clients use it. A
-        node's turn lasts from its first to its last served request of an operation, separately
-        before, during and after the faults. Between turns, each node that has one counts.
-        """
-
-        def find_phase(attempt: Attempt) -> tuple[str, bool, bool]:
-            time = attempt.invoke.time
-            return attempt.kind, time >= self._faults_start, time >= self.faults_end
-
-        kept = []
-        for sent in group_by(attempts, find_phase).values():
-            served = [
-                attempt
-                for attempt in sent
-                if attempt.served and attempt.node not in self._damaged_nodes
+        for (operation, key, _), attempts in by_object.items():
+            by_node = group_by(attempts, lambda read: read.call.invoke.node)
+            is_partial = any(sent[-1].call.is_ok for sent in by_node.values())
+            failed = [
+                sent[-1]
+                for sent in by_node.values()
+                if len(sent) >= MIN_FAILURES and key in known_keys
+                if not any(read.call.is_ok for read in sent[-MIN_FAILURES:])
+                if not (is_partial and self._ledger.is_refusal(sent[-1]))
             ]
-            turns = {
-                node: range(turn[0].invoke.time, turn[-1].invoke.time + 1)
-                for node, turn in group_by(served, lambda attempt: attempt.node).items()
-            }
-            for attempt in sent:
-                if attempt.served or not turns:
-                    kept.append(attempt)
-                    continue
-                serving = [node for node, turn in turns.items() if attempt.invoke.time in turn]
-                if attempt.node in (serving or turns):
-                    kept.append(attempt)
-        return sorted(kept, key=lambda attempt: attempt.invoke.time)
+            if failed:
+                nodes = tuple(sorted(read.node for read in failed))
+                index = failed[0].call.invoke.index
+                return ServiceFailure(
+                    ServiceSymptom.ERROR,
+                    operation,
+                    nodes,
+                    index,
+                    is_partial=is_partial,
+                    serves_other_keys=not is_partial and any(read.call.is_ok for read in reads),
+                )
+        return None
 
-    @cached_property
-    def _home_node_groups(self) -> dict[RequestGroup, list[Attempt]]:
-        """The requests of each node's clients, which may fail over or follow redirects."""
-        return self._group_by_node(
-            attempt for attempt in self._attempts if attempt.served or not attempt.invoke.node
+    def _list_failing_damaged_nodes(self) -> list[str]:
+        """Return the damaged nodes, except those that served all their final reads themselves."""
+        reads = group_by(self._ledger.select(RunStage.FINAL_READS), lambda read: read.node)
+        return sorted(
+            node
+            for node in DamagedNodes(self._history).list_at()
+            if node not in reads
+            or not all(read.is_served and read.call.served_by in ("", node) for read in reads[node])
         )
 
-    def _group_by_named_node(self) -> dict[RequestGroup, list[Attempt]]:
-        """Group the requests that name their node, together with those that it served itself.
+    def _find_doubt(self, failure: ServiceFailure, request: LedgerEntry) -> tuple[str, str] | None:
+        """Return why a failure may not be the system's fault, and the remedy."""
+        if failure.detail:
+            return failure.detail, "If the lock expires, set the workload's `lease`."
+        if (
+            self._healed_at > self._faults_end
+            and request.start < self._healed_at + MIN_RECOVERY_TIME
+        ):
+            needed_s = math.ceil((self._healed_at - self._faults_end + MIN_RECOVERY_TIME) / SECOND)
+            return (
+                "the delay outlasts its healing: messages or syncs were held until "
+                f"{format_duration(self._healed_at)}",
+                f"Shorten the fault's `delay`, or wait for it with `recovery_time: {needed_s}s`.",
+            )
+        peers = [other for other in self._ledger.requests if other.operation == request.operation]
+        successes = [other.end for other in peers if other.call.is_ok]
+        if not successes and failure.symptom is not ServiceSymptom.NO_EFFECT:
+            return f"no `{request.operation}` succeeded in the whole run", _SMOKE_REMEDY
+        first_fault = min((fault.onset for fault in self._faults), default=math.inf)
+        if (
+            failure.is_intermittent
+            and request.outcome.is_failure
+            and any(
+                other.code == request.code and successes[0] < other.end < first_fault
+                for other in peers
+            )
+        ):
+            return (
+                "this error also occurs without a fault",
+                f"If a healthy system may give it, add `refusals: [{request.code}]` to the plan.",
+            )
+        return None
 
-        The successes of a node's clients must not hide that they have all moved to other nodes.
-        """
-        return self._group_by_node(
-            attempt if attempt.invoke.node else replace(attempt, node=attempt.responder)
-            for attempt in self._attempts
-            if attempt.served or attempt.invoke.node
-        )
+    def _make_violation(
+        self, failure: ServiceFailure, request: LedgerEntry | None, message: str
+    ) -> Violation:
+        since = self._faults_end
+        if request is not None:
+            peers = [
+                other for other in self._ledger.requests if other.operation == request.operation
+            ]
+            earlier = (
+                other
+                for other in reversed(peers)
+                if other.start <= request.start and other.route == request.route
+                if not other.call.is_ok or other.key in (request.key, UNSET)
+            )
+            failed = takewhile(lambda other: not other.call.is_ok, earlier)
+            since = min((other.start for other in failed), default=request.start)
 
-    def _group_by_node(self, attempts: Iterable[Attempt]) -> dict[RequestGroup, list[Attempt]]:
-        """Group requests by node: all together, and by operation.
+        if failure.symptom is ServiceSymptom.UNHEALTHY:
+            code = FindingCode.NODE_UNHEALTHY
+        elif failure.symptom is ServiceSymptom.NO_EFFECT:
+            code = FindingCode.WRITE_WITHOUT_EFFECT
+        elif failure.serves_new_clients:
+            code = FindingCode.CLIENT_STUCK
+        elif failure.is_intermittent:
+            code = FindingCode.SUCCESS_RATE_COLLAPSED
+        elif failure.serves_other_keys:
+            code = FindingCode.KEY_UNAVAILABLE
+        elif failure.is_partial:
+            code = FindingCode.NODE_STOPPED_SERVING
+        else:
+            code = FindingCode.SERVICE_STOPPED
 
-        A follower's refusal counts as served, because the node does what its role requires.
-        """
-        kinds = {
-            kind
-            for kind, sent in self._by_f.items()
-            if count_served(sent) and not may_block(sent[0].invoke)
+        name = "never recovered" if self._faults else "stopped working"
+        subject = "the clients" if failure.serves_new_clients else "the system"
+        context = "there was no fault"
+        if self._faults:
+            context = f"the last fault ended at {format_duration(self._faults_end)}"
+        fields = {
+            "operations": failure.operation or None,
+            "nodes": list(failure.nodes),
+            "key": None if request is None or request.key is UNSET else str(request.key),
+            "time_ns": since,
+            "after_faults": bool(self._faults),
         }
-        by_node = group_by(attempts, lambda attempt: attempt.node)
-        by_node.pop("", None)
-        if len(by_node) < 2:
-            return {}
-        groups = {}
-        for node in sorted(by_node):
-            sent = [
-                replace(attempt, served=True) if attempt.excuse is Excuse.ROLE else attempt
-                for attempt in by_node[node]
-                if attempt.kind in kinds
-            ]
-            if sent:
-                groups[RequestGroup(node=node)] = sent
-            groups |= group_by(sent, lambda attempt: RequestGroup(attempt.kind, attempt.node))
-        return groups
+        rule = ConsistencyRule(code, name, f"{subject} {name}: {message}")
+        return Violation(rule, f"{message}; {context}", fields=fields)
 
-    def _group_by_key(
-        self, scope: RequestGroup, attempts: Sequence[Attempt]
-    ) -> dict[RequestGroup, list[Attempt]]:
-        """Group requests by each of their keys, and by the age of the values that they refer to."""
-        groups: dict[RequestGroup, list[Attempt]] = {}
-        for attempt in attempts:
-            for key in _list_keys(attempt.invoke):
-                groups.setdefault(replace(scope, key=key), []).append(attempt)
-        for reference in self._references:
-            if scope == RequestGroup(reference.f):
-                # A restart may legitimately end the sessions that began before it.
-                sent = [a for a in attempts if not is_access_denied(a.completion)]
-                groups.update(self._group_by_age(reference, sent))
-        return groups
+    def find_hung_request(self, *, clients_retry: bool) -> Violation | None:
+        """Return the violation of a request that stayed pending although all faults had ended."""
+        limit = SERVICE_TIMEOUT if self._allow_late_recovery else self._limit
+        for request in self._requests:
+            start = max(request.start, self._healed_at)
+            if request.end - start <= limit or may_block(request.call.invoke):
+                continue
+            if clients_retry or request.start >= self._healed_at:
+                message = (
+                    f"{_describe_request(request)} through {request.node} hung for "
+                    f"{format_duration(request.end - start)} from {format_duration(start)}, "
+                    f"without an active fault; the limit is {format_duration(limit)}"
+                )
+                fields = {"time_ns": start, "duration_ns": request.end - start, "limit_ns": limit}
+                rule = ConsistencyRule(FindingCode.REQUEST_HUNG, "hung request", message)
+                return Violation(rule, message, fields=fields)
+        return None
 
-    @cached_property
-    def _references(self) -> list[ValueReference]:
-        return list(find_value_references(self._calls))
+    def time_recovery(self) -> Violation | None:
+        """Add the evidence of a recovery, and return a violation if it came too late."""
+        data = self._data
+        resumed = self._faults_end
+        late: list[tuple[Nanos, str]] = []
+        for start, failures, end, scope in self._list_interruptions():
+            if len(failures) >= MIN_FAILURES and failures[-1] > start + self._limit:
+                late.append((end, scope))
+            elif start == self._healed_at:
+                resumed = max(resumed, end)
+        for start, end in self._report.setbacks:
+            if end > max(start, self._healed_at) + self._report.lease + self._limit:
+                late.append((end, "the service check"))
+        served = (r.end for r in self._requests if r.is_served and r.start >= self._faults_end)
+        resumed = max([resumed, min(served, default=0), *(end for end, _ in late)])
+        recovery_ns = resumed - self._faults_end
+        duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
 
-    def _group_by_age(
-        self, reference: ValueReference, attempts: Sequence[Attempt]
-    ) -> Iterator[tuple[RequestGroup, list[Attempt]]]:
-        """Yield, for each fault from the last to the first, the requests for older values."""
-        for start in sorted({fault.start for fault in self._faults}, reverse=True):
-            old = [a for a in attempts if reference.creation_time(a.invoke) < start]
-            yield RequestGroup(reference.f, key=reference.field, created_before=start), old
+        data["evidence"] = "no faults to recover from"
+        if self._faults:
+            data["recovery_ns"] = recovery_ns
+            data["evidence"] = f"recovered {duration} after the last fault"
+            data["evidence"] += describe_slow_healing(self._history, self._faults_end)
+        data["evidence"] += self._describe_rule()
+        if not late:
+            return None
 
-
-class RecoveryWatcher:
-    """Follows a running test, and keeps its clients going until the analysis can tell a recovery.
-
-    Args:
-        placement: The node of each client.
-        limit: The time allowed for recovery, in nanoseconds.
-        depth: How much to observe of a system that seems healthy.
-    """
-
-    def __init__(self, placement: ClientPlacement, limit: Nanos, depth: SampleDepth) -> None:
-        self._placement = placement
-        self._limit = limit
-        self._depth = depth
-        self._calls: list[Call] = []
-        self._nemesis_ops: list[Op] = []
-        self._pending: dict[ProcessId, int] = {}  # These and the next values index `_calls`.
-        self._last_sent: dict[str, int] = {}
-        self._last_served: dict[str, int] = {}
-        self._first_extra: int | None = None
-        self._next_analysis = 0
-        self._is_satisfied = False  # The last analysis saw enough, and nothing has failed since.
-
-    def record(self, event: Op) -> None:
-        """Process the next event of the history."""
-        if event.process == NEMESIS:
-            self._nemesis_ops.append(replace(event, index=len(self._nemesis_ops)))
-        elif event.type == INVOKE:
-            self._pending[event.process] = len(self._calls)
-            self._last_sent[classify_operation(event)] = len(self._calls)
-            self._calls.append(Call(event, None))
-        elif (index := self._pending.pop(event.process, None)) is not None:
-            self._calls[index] = Call(self._calls[index].invoke, event)
-            kind = classify_operation(self._calls[index].invoke)
-            if not is_served(event):
-                self._is_satisfied = False
-            elif index >= self._last_served.get(kind, 0):
-                self._last_served[kind] = index
-
-    def needs_requests(self, now: Nanos) -> bool:
-        """Return whether clients should continue. Call this only after the last fault."""
-        if self._is_satisfied:
-            return False
-        if self._first_extra is None:
-            self._first_extra = len(self._calls)
-        extra = len(self._calls) - self._first_extra
-        awaits_rare = self._depth > SampleDepth.OPERATIONS or extra < RECENT_REQUESTS
-        for f, index in self._last_served.items():
-            if index < self._first_extra and (
-                awaits_rare or self._last_sent[f] >= self._first_extra
-            ):
-                return True
-        if len(self._calls) < self._next_analysis:
-            return True
-        if not self._is_undecided(now):
-            self._is_satisfied = True
-            return False
-        # An analysis reads the whole run, so repeat it less often as the run grows.
-        self._next_analysis = len(self._calls) + 1 + extra // 10 + len(self._calls) // 50
-        return True
-
-    def _is_undecided(self, now: Nanos) -> bool:
-        """Analyze the run so far, and return whether it needs more requests."""
-        analysis = RecoveryAnalysis(
-            self._calls, History(self._nemesis_ops), self._placement, self._limit
+        limit = format_duration(self._limit)
+        scope = max(late)[1]
+        if not self._faults:
+            data["warning"] = (
+                f"{scope} failed for more than {limit} without a fault, until {duration}. To make "
+                "this a failure, set `limits`"
+            )
+            return None
+        message = f"recovered after {duration}, over the limit of {limit} (late for {scope})"
+        if self._allow_late_recovery:
+            data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
+            return None
+        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", f"the system {message}")
+        fields = {"time_ns": self._faults_end, "duration_ns": recovery_ns, "limit_ns": self._limit}
+        return Violation(
+            rule, f"{message}. Increase `recovery_time` if that is acceptable", fields=fields
         )
-        return analysis.needs_requests(self._depth)
+
+    def _list_interruptions(self) -> Iterator[tuple[Nanos, list[Nanos], Nanos, str]]:
+        """Yield each series of failures after the faults that ended.
+
+        Yields:
+            When its limit begins, when each failed request was sent, when it ended, and what it
+            affected. The limit begins at the healing, unless that thing was served in between.
+        """
+        sent = [request for request in self._requests if request.start >= self._faults_end]
+        for by_route in group_by(sent, lambda request: (request.operation, request.route)).values():
+            for series, end in find_failure_series(by_route, lambda request: None):
+                if end is None:
+                    continue
+                times = [request.start for request in series]
+                start = max(times[0], self._healed_at)
+                # A connection that a fault has broken fails once, however much later it is used.
+                is_prompt = times[0] < self._healed_at + SECOND
+                if series[0] is by_route[0] and (is_prompt or times[-1] > times[0] + SECOND):
+                    start = self._healed_at
+                yield start, times, series[-1].end, f"`{end.operation}` through {end.node}"
+        with_key = [
+            request
+            for request in sent
+            if request.key is not UNSET and request.stage is not RunStage.FINAL_READS
+        ]
+        for series, end in find_failure_series(with_key, _describe_request):
+            if end is not None:
+                start = max(series[0].start, self._healed_at)
+                yield start, [request.start for request in series], end.end, _describe_request(end)
+
+    def _describe_rule(self) -> str:
+        if self._report.rule is RecoveryRule.REPETITION:
+            return (
+                "; the workload has no service check, so each operation only had to succeed again"
+            )
+        measured = self._report.measured_refusals
+        refusals = [f"{' or '.join(codes)} for `{name}`" for name, codes in measured.items()]
+        text = "; the service check passed"
+        if refusals:
+            text += f"; measured before the workload, and taken for refusals: {', '.join(refusals)}"
+        return text
+
+    def find_silent_node(self) -> Gap | None:
+        """Return the gap of a node that does not serve, and that may not be meant to."""
+        has_sequence = self._report.rule is RecoveryRule.SEQUENCE
+        stage = RunStage.SERVICE_CHECK if has_sequence else RunStage.WORKLOAD
+        sent = [request for request in self._requests if request.stage is stage]
+        for series, end in find_failure_series(
+            sent, lambda request: (request.operation, request.route)
+        ):
+            last = series[-1]
+            if has_sequence:
+                measured = self._report.measured_refusals.get(last.operation, ())
+                is_silent = last.outcome is Outcome.NO_ANSWER and last.code in measured
+            else:
+                is_silent = len(series) >= MIN_FAILURES and not last.call.invoke.node
+            if end is None and is_silent:
+                return Gap(
+                    GapCode.NODE_NOT_SERVING,
+                    f"{last.node} does not serve `{last.operation}` (last error: {last.code}), and "
+                    "the run does not show whether it is meant to",
+                    f"Look for the cause in the log of {last.node}. If a healthy node may give "
+                    f"this error, add `refusals: [{last.code}]` to the plan.",
+                )
+        return None
 
 
-def _ends_with(found: Disruption, other: Disruption) -> bool:
-    """Return whether a group was not tried again after a disruption like its own had ended.
-
-    A workload may have moved on to other keys, or to its final reads.
-    """
-    return (
-        bool(other.group.f and not other.group.key)
-        and other.group.node in ("", found.group.node)
-        and other.is_over
-        and (other.is_overdue or not found.is_overdue)
-        and found.last_failure <= other.next_served
+def explain_failed_baseline(ledger: RequestLedger) -> Violation | Finding:
+    """Return the verdict on a system that did not work even before the workload."""
+    failure = ledger.report.baseline_failure
+    assert failure is not None
+    message = _describe_failure(ledger, failure)
+    if failure.symptom is ServiceSymptom.NO_EFFECT:
+        rule = ConsistencyRule(FindingCode.WRITE_WITHOUT_EFFECT, "ignored write", message)
+        fields = {"operations": failure.operation, "after_faults": False}
+        return Violation(rule, f"{message}; there was no fault", fields=fields)
+    remedy = _SMOKE_REMEDY
+    if failure.is_new_key:
+        remedy = (
+            "The first key worked. If the system cannot create keys, set `writes_per_key: "
+            "unlimited` in the workload."
+        )
+    return FindingCode.BASELINE_FAILED.finding(
+        f"the system did not work before the workload, so nothing was tested: {message}",
+        remedy=remedy,
+        operation=failure.operation,
     )
 
 
-def sent_since(attempts: Sequence[Attempt], time: Nanos) -> Sequence[Attempt]:
-    return attempts[bisect_left(attempts, time, key=lambda attempt: attempt.invoke.time) :]
+def _find_request(ledger: RequestLedger, failure: ServiceFailure) -> LedgerEntry | None:
+    matches = (entry for entry in ledger.requests if entry.call.invoke.index == failure.request)
+    return next(matches, None)
 
 
-def count_served(attempts: Sequence[Attempt]) -> int:
-    return sum(1 for attempt in attempts if attempt.served)
+def _describe_request(request: LedgerEntry) -> str:
+    key = "" if request.key is UNSET else f" of key {request.key}"
+    return f"`{request.operation}`{key}"
 
 
-def _has_worked_with_peer(
-    group: RequestGroup, groups: Mapping[RequestGroup, Sequence[Attempt]]
-) -> bool:
-    """Return whether a node once worked at the same time as another.
+def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
+    nodes = join_with_conjunction(list(failure.nodes), "and")
+    request = _find_request(ledger, failure)
+    if request is None:
+        return f"{nodes} did not pass the health check: {failure.detail}"
+    subject = f"{_describe_request(request)} through {nodes}"
+    time = format_duration(round(request.end, -8))
+    error = request.call.last_op.error
+    response = ": ".join(map(str, error)) if isinstance(error, list | tuple) else str(error)
+    if request.call.is_ok:
+        response = format_value(request.call.result)
+    response = truncate_middle(response, 200)
 
-    Otherwise it may be a standby or a former leader that is not meant to answer clients.
-    """
-    for other, attempts in groups.items():
-        if other.f == group.f and other.node != group.node:
-            both = sorted([*groups[group], *attempts], key=lambda attempt: attempt.invoke.time)
-            if serve_concurrently(both, {group.node, other.node}):
-                return True
-    return False
+    if failure.symptom is ServiceSymptom.NO_EFFECT:
+        write = next(
+            other
+            for other in reversed(ledger.requests)
+            if other.end <= request.start
+            and other.call.is_ok
+            and other.operation != request.operation
+        )
+        return (
+            f"{_describe_request(write)} was acknowledged at "
+            f"{format_duration(round(write.end, -6))}, but {subject} still showed no effect at "
+            f"{time} ({response})"
+        )
+    if failure.serves_new_clients:
+        return f"{subject} still failed at {time} ({response}), but a new client was served"
+    if failure.is_intermittent:
+        return f"{subject} still failed now and then at {time} ({response})"
+    if failure.symptom is ServiceSymptom.REFUSED and failure.is_partial:
+        return (
+            f"{subject} was still refused at {time} ({response}), so fewer nodes serve than before"
+        )
+    return f"{subject} still failed at {time} ({response})"
 
 
-def _without_baseline(found: Disruption) -> Disruption:
-    return replace(found, has_baseline=False, is_overdue=False)
+def find_unhealed_fault(faults: Sequence[FaultInterval], data: dict[str, Any]) -> Gap | None:
+    """Return the gap of a fault that never ended, and note it in the check's `data`."""
+    for fault in faults:
+        if not fault.ended:
+            remedy = "Give the fault a `duration`, such as `duration: 1s`, and let the run finish."
+            return report_unchecked_recovery(f"the fault `{fault.name}` never ended", remedy, data)
+    return None
 
 
-def estimate_usual_share(
-    peers: Sequence[Attempt], suspects: Sequence[Attempt], is_bad: Callable[[Attempt], bool]
-) -> float:
-    """Estimate the share of good `peers`, apart from the longest bad series of `suspects`."""
-    longest = max((len(list(run)) for bad, run in groupby(suspects, is_bad) if bad), default=0)
-    good = sum(1 for attempt in peers if not is_bad(attempt))
-    return (good + 1) / (len(peers) - longest + 2)
+def report_unchecked_recovery(reason: str, remedy: str, data: dict[str, Any]) -> Gap:
+    """Return the gap of a recovery that could not be checked, and note it in the check's `data`."""
+    data["evidence"] = f"not checked, because {reason}"
+    return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
 
 
-def _list_keys(invocation: Op) -> list[str]:
-    """Return the key of an operation or, for a custom operation, its fields as "name=value"."""
-    if invocation.key is not UNSET:
-        return [str(invocation.key)]
-    return [f"{name}={value}" for name, value in scalar_fields(invocation).items()]
+def describe_slow_healing(history: History, faults_end: Nanos) -> str:
+    """Mention a slow restart, which counts as part of its fault and not of the recovery."""
+    for event in nemesis_events(history):
+        duration = faults_end - event.invoked_at
+        if event.state == "healed" and event.completed_at == faults_end and duration > SECOND:
+            return f", whose healing took {format_duration(round(duration, -8))}"
+    return ""
 
 
-def is_unserved(attempt: Attempt) -> bool:
-    return not attempt.served
+def explain_outage_after_corruption(symptom: str, nodes: Sequence[str]) -> Finding:
+    names = ", ".join(nodes)
+    return FindingCode.OUTAGE_AFTER_CORRUPTION.finding(
+        f"{symptom}, possibly because {names} refused to use damaged files",
+        remedy=f"If the system should work without {names}, this is a bug. Otherwise, add "
+        "`allow_outage: true` to the `corrupt-file` fault.",
+        nodes=list(nodes),
+    )

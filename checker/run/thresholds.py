@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval, merge_intervals
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.run.disruptions import MIN_FAILURES
 from weaklink.harness.analysis.fault_intervals import (
     QuorumLoss,
     find_fault_intervals,
     find_quorum_losses,
 )
+from weaklink.harness.analysis.ledger import list_workload_calls
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.client.served import (
     PLAIN_READ_OPS,
@@ -41,6 +41,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
 
+_SEVERAL_ATTEMPTS = 5
 _MANY_ATTEMPTS = 20
 _OUTAGE_REMEDY = (
     "If these faults are meant to stop the system, or end before it can fail over, set "
@@ -55,7 +56,11 @@ def _or_default(threshold: int | UnsetType, default: int) -> int:
 
 def _describe_timeouts(history: History) -> list[str]:
     """Return a note about timeouts if they caused most unsuccessful operations, else `[]`."""
-    errors = [call.last_op.error for call in history.calls if call.completion and not call.is_ok]
+    errors = [
+        call.last_op.error
+        for call in list_workload_calls(history)
+        if call.completion and not call.is_ok
+    ]
     timeouts = sum(error == "timeout" for error in errors)
     return [f"{pluralize(timeouts, 'operation')} timed out"] if timeouts > len(errors) / 2 else []
 
@@ -63,7 +68,7 @@ def _describe_timeouts(history: History) -> list[str]:
 def _find_broken_operation(history: History) -> str:
     """Return an operation that was tried often and never succeeded, or ""."""
     for kind, calls in group_by(
-        history.calls, lambda call: classify_operation(call.invoke)
+        list_workload_calls(history), lambda call: classify_operation(call.invoke)
     ).items():
         if len(calls) >= _MANY_ATTEMPTS and not any(call.is_ok for call in calls):
             return kind
@@ -165,7 +170,7 @@ class ThresholdChecker(StagedChecker):
                 f"To measure only the other operations, set `{_format_thresholds(reached)}` in the "
                 "plan."
             )
-        succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
+        succeeded = Counter(call.invoke.f for call in list_workload_calls(history) if call.is_ok)
         finding = FindingCode.TOO_FEW_OPERATIONS.finding(
             message, remedy=remedy, succeeded=dict(succeeded)
         )
@@ -178,9 +183,9 @@ class ThresholdChecker(StagedChecker):
 
     def _find_unsent_operation(self, history: History) -> str:
         """Return a required operation that is missing among many requests, or ""."""
-        if len(history.calls) < _MANY_ATTEMPTS:
+        if len(list_workload_calls(history)) < _MANY_ATTEMPTS:
             return ""
-        sent = {call.invoke.f for call in history.calls}
+        sent = {call.invoke.f for call in list_workload_calls(history)}
         return min(set(self._required_ops) - sent, default="")
 
     def find_shortfalls(self, history: History) -> list[str]:
@@ -188,7 +193,7 @@ class ThresholdChecker(StagedChecker):
         return list(map(str, self._find_missed(history)))
 
     def _find_missed(self, history: History) -> list[_Shortfall]:
-        ok_ops = [call.last_op for call in history.calls if call.is_ok]
+        ok_ops = [call.last_op for call in list_workload_calls(history) if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)
         by_node = Counter(op.node for op in ok_ops if op.f in PLAIN_READ_OPS)
         operations = {
@@ -219,7 +224,7 @@ class ThresholdChecker(StagedChecker):
         """
         transactions = [
             call
-            for call in history.calls
+            for call in list_workload_calls(history)
             if call.invoke.f == "txn" and isinstance(call.invoke.value, list | tuple)
         ]
         writing = [call for call in transactions if classify_operation(call.invoke) == WRITING_TXN]
@@ -238,7 +243,9 @@ class ThresholdChecker(StagedChecker):
         no_quorum = find_quorum_losses(faults, self._nodes)
         min_ok = self._min_ok_ops_during_faults
         ok_times = sorted(
-            call.end_time for call in history.calls if call.is_ok and not is_local(call.invoke)
+            call.end_time
+            for call in list_workload_calls(history)
+            if call.is_ok and not is_local(call.invoke)
         )
         counts = {}
         stopping_faults = []
@@ -253,6 +260,6 @@ class ThresholdChecker(StagedChecker):
                 counts[f"{pluralize(count, 'operation')} succeeded during `{kind}` faults"] = count
                 operations = count_operations(history, injections).values()
                 attempts = sum(operation.attempted_during_faults for operation in operations)
-                if not count and attempts >= MIN_FAILURES:
+                if not count and attempts >= _SEVERAL_ATTEMPTS:
                     stopping_faults.append(kind)
         return _Shortfall("min_ok_ops_during_faults", min_ok, counts, stopping_faults)

@@ -132,7 +132,7 @@ class BankChecker(IndependentChecker):
 
 def _read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]:
     """Return each read's balances by account name, which is a string as in JSON."""
-    balances = list(map(_parse_balances, reads))
+    balances = [parse_balances(read.result, read.last_op.index) for read in reads]
     if set(map(type, chain.from_iterable(balances))) in ({int}, {str}):
         return [{str(account): balance for account, balance in row.items()} for row in balances]
     require_distinct_names(
@@ -143,25 +143,24 @@ def _read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]
     ]
 
 
-def _parse_balances(read: Call) -> dict[Any, int | None]:
+def parse_balances(result: Any, index: int = -1) -> dict[Any, int | None]:
     """Return a read's balances by account.
 
     Raises:
         MalformedHistoryError: If the result is not a collection of integer balances.
     """
-    value = read.result
+    value = result
     if value is None:
         return {}
     if isinstance(value, (list, tuple)):
         value = _rows_to_balances(value)
     if not isinstance(value, dict) or not {int, type(None)}.issuperset(map(type, value.values())):
         message = (
-            "a read must return integer balances by account, not "
-            f"{formatting.format_value(read.result)}"
+            f"a read must return integer balances by account, not {formatting.format_value(result)}"
         )
-        raise MalformedHistoryError(message, read.last_op.index)
-    if len(value) < len(read.result):
-        raise MalformedHistoryError("a read must list each account only once", read.last_op.index)
+        raise MalformedHistoryError(message, index)
+    if len(value) < len(result):
+        raise MalformedHistoryError("a read must list each account only once", index)
     return value
 
 

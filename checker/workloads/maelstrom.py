@@ -17,6 +17,7 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.workloads.per_key_base import IndependentChecker, KeyResult, parse_amount
 from weaklink.checker.workloads.sets import SetFullChecker
+from weaklink.harness.analysis.ledger import list_workload_calls
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
@@ -61,7 +62,8 @@ class OkFractionChecker:
         self._min_fraction = min_fraction
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        fraction = sum(call.is_ok for call in history.calls) / max(len(history.calls), 1)
+        calls = list_workload_calls(history)
+        fraction = sum(call.is_ok for call in calls) / max(len(calls), 1)
         data = {"ok-fraction": round(fraction, 5)}
         if fraction >= self._min_fraction:
             return CheckResult(Verdict.VALID, None, data)

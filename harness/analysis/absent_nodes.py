@@ -9,9 +9,11 @@ import sys
 
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.contracts.nemesis import ADD_NODE, REMOVE_NODE
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK
@@ -53,6 +55,34 @@ def find_unrestored_nodes(history: History) -> dict[NodeId, Nanos]:
         for start, end in periods
         if end == sys.maxsize
     }
+
+
+def find_removed_nodes(history: History) -> dict[NodeId, Nanos]:
+    """Return when each node was removed from the cluster, unless it was added back."""
+    removed_at: dict[NodeId, Nanos] = {}
+    absent_count = 0
+    for event in nemesis_events(history):
+        change = event.evidence.get("removed", 0) - event.evidence.get("added", 0)
+        absent_count = max(0, absent_count + change)
+        if change > 0:
+            removed_at = dict.fromkeys(event.nodes, event.invoked_at) | removed_at
+        elif change < 0:
+            for node in event.nodes:
+                removed_at.pop(node, None)
+        if not absent_count:  # A repeated attempt to add a node does not name it.
+            removed_at.clear()
+
+    for call in history.calls:
+        if call.invoke.f == REMOVE_NODE and not call.is_failed:
+            removed_at.setdefault(call.invoke.value, call.invoke.time)
+        elif call.invoke.f == ADD_NODE and call.is_ok:
+            removed_at.pop(call.invoke.value, None)
+    return removed_at | find_unrestored_nodes(history)
+
+
+def find_exempt_nodes(history: History) -> set[NodeId]:
+    """Return the nodes that need not serve at the end: removed and damaged ones."""
+    return DamagedNodes(history).list_at() | find_removed_nodes(history).keys()
 
 
 def omit_unrestored_replicas(history: History) -> History:

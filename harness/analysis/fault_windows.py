@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from weaklink.harness.analysis.fault_intervals import find_disturbed_periods
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.client.served import classify_outcome
 from weaklink.harness.history.history import Call, History
 
 DEFAULT_RECOVERY_TIME = 5 * SECOND
@@ -26,11 +27,6 @@ class NodeOutage(NamedTuple):
     next_served: Call
 
 
-def was_served(call: Call) -> bool:
-    """Return whether an operation succeeded, or its client reports that it was served."""
-    return call.is_ok or call.last_op.served is True
-
-
 def find_node_outages(calls: Sequence[Call]) -> Iterator[NodeOutage]:
     """Yield the outages that ended.
 
@@ -38,11 +34,12 @@ def find_node_outages(calls: Sequence[Call]) -> Iterator[NodeOutage]:
     operations of the same name.
     """
     nodes_by_name = defaultdict[str, set[str]](set)
-    for call in filter(was_served, calls):
-        nodes_by_name[call.invoke.f].add(call.served_by)
+    for call in calls:
+        if classify_outcome(call.last_op).is_served:
+            nodes_by_name[call.invoke.f].add(call.served_by)
     unserved = defaultdict[str, list[Call]](list)
     for call in calls:
-        if was_served(call):
+        if classify_outcome(call.last_op).is_served:
             if streak := unserved.pop(call.served_by, None):
                 yield NodeOutage(streak, call)
         else:

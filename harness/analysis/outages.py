@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from itertools import pairwise
 from math import inf
 from operator import attrgetter
 
 from msgspec import UNSET, Struct
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
+from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.client.served import (
-    classify_operation,
-    is_answer,
-    is_served,
-    may_block,
-    was_sent,
-)
+from weaklink.harness.client.served import Outcome, may_block
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import join_with_conjunction
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import CLIENT_DIED, INVOKE, OK, Op
+from weaklink.harness.history.history import History
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
 OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it is in that period.
@@ -46,49 +43,74 @@ class Outage(Struct, frozen=True):
         return OVERLAP_DIVISOR * (fault.onset - self.start) > self.length
 
 
-class _OutageTracker:
-    """Finds outages incrementally, from client operations in time order."""
+def list_measured_requests(history: History) -> list[LedgerEntry]:
+    """Return the requests that show whether the system as a whole was available.
 
-    __slots__ = ("last_completion", "outages", "waiting_processes", "waiting_since")
+    After the workload, clients keep asking a node that does not serve, and leave the others idle.
+    """
+    return [
+        request
+        for request in get_ledger(history).requests
+        if request.stage is not RunStage.BASELINE
+        if request.outcome is not Outcome.REFUSED and request.outcome is not Outcome.BLOCKED
+        if request.stage is RunStage.WORKLOAD or not request.has_alternative
+    ]
 
-    def __init__(self) -> None:
-        self.outages: list[Outage] = []
-        self.waiting_since: Nanos | None = None
-        self.last_completion: Nanos = 0
-        self.waiting_processes: set[int | str] = set()
 
-    def record(self, op: Op) -> None:
-        """Update the list of outages with the next client invocation or completion."""
-        # A completion can follow idle time too, because the wait for a lock is not recorded.
-        if (
-            self.waiting_since is not None
-            and not self.waiting_processes
-            and op.time - self.last_completion > IDLE_THRESHOLD
-        ):
-            self.outages.append(Outage(self.waiting_since, self.last_completion))
-            self.waiting_since = None
-        if op.type == INVOKE:
-            self.waiting_processes.add(op.process)
-            self.waiting_since = op.time if self.waiting_since is None else self.waiting_since
-            return
-        self.waiting_processes.discard(op.process)
-        self.last_completion = op.time
-        if self.waiting_since is not None and (op.type == OK or is_answer(op)):
-            self.outages.append(Outage(self.waiting_since, op.time))
-            self.waiting_since = op.time if self.waiting_processes else None
+def find_outages(requests: Iterable[LedgerEntry]) -> list[Outage]:
+    """Return the periods in which some of `requests` were pending or failing, and none was served.
 
-    def finish(self, end: Nanos) -> list[Outage]:
-        """Return all outages. One that is still open is closed at `end`, the end of the history."""
-        if self.waiting_since is None:
-            return self.outages
-        return [
-            *self.outages,
-            Outage(self.waiting_since, end if self.waiting_processes else self.last_completion),
-        ]
+    The wait of a request that may block, as on a held lock, does not count if it was then served.
+    """
+    events: list[tuple[Nanos, int, int, bool]] = []  # Time, order, change in pending, is served.
+    for request in requests:
+        call = request.call
+        order = call.completion.index if call.completion else sys.maxsize
+        if request.is_served and may_block(call.invoke):
+            events.append((request.end, order, 0, True))
+        else:
+            events.append((request.start, call.invoke.index, 1, False))
+            events.append((request.end, order, -1, request.is_served))
+    events.sort()
+
+    outages = []
+    since: Nanos | None = None
+    pending = previous = 0
+    for time, _, change, is_served in events:
+        if since is not None and not pending and time - previous > IDLE_THRESHOLD:
+            outages.append(Outage(since, previous))
+            since = None
+        elif since is not None and is_served:
+            outages.append(Outage(since, time))
+            since = None
+        pending += change
+        previous = time
+        if pending and since is None:
+            since = time
+    if since is not None:
+        outages.append(Outage(since, previous))
+    return outages
+
+
+def find_failure_series(
+    requests: Iterable[LedgerEntry], group: Callable[[LedgerEntry], Hashable]
+) -> Iterator[tuple[list[LedgerEntry], LedgerEntry | None]]:
+    """Yield each series of consecutive failures within a group, and the request that ended it.
+
+    Unlike an outage, a series may have long pauses, in which the system may or may not have worked.
+    """
+    current: dict[Hashable, list[LedgerEntry]] = {}
+    for request in requests:
+        if not request.is_served and request.outcome.is_failure:
+            current.setdefault(group(request), []).append(request)
+        elif current and (series := current.pop(group(request), None)):
+            yield series, request
+    for series in current.values():
+        yield series, None
 
 
 def find_longest_failure_series(
-    calls: Sequence[Call],
+    requests: Sequence[LedgerEntry],
     since: Nanos,
     max_idle: float = inf,
     clip: Callable[[Outage], Outage] | None = None,
@@ -96,7 +118,7 @@ def find_longest_failure_series(
     """Find the longest series of requests of one operation or key, of which none was served.
 
     Args:
-        calls: The clients' calls.
+        requests: The requests to examine.
         since: The time before which failures do not count.
         max_idle: How long the series may go without a pending request, in nanoseconds. The system
             may or may not have worked in that time.
@@ -105,37 +127,38 @@ def find_longest_failure_series(
     Returns:
         The operation or key, such as "key 3", and the time from its first to its last failure.
     """
-    current: dict[str, Outage] = {}
+    completed = [
+        request for request in requests if request.end >= since and request.call.completion
+    ]
+    completed.sort(key=attrgetter("end"))
+    with_key = [request for request in completed if request.key is not UNSET]
     name = ""
     longest = Outage(0, 0)
-    for call in sorted(calls, key=lambda call: call.end_time):
-        op = call.completion
-        if op is None or op.time < since or not _shows_availability(op):
-            continue
-        if not current and is_served(op):  # There is no series that it could end.
-            continue
-        scopes = [f"`{classify_operation(call.invoke)}`"]
-        if op.key is not UNSET:
-            scopes.append(f"key {op.key}")
-        for scope in scopes:
-            earlier = current.pop(scope, None)
-            if is_served(op):
-                continue
-            start = op.time
-            if earlier is not None and call.invoke.time - earlier.end <= max_idle:
-                start = earlier.start
-            current[scope] = Outage(start, op.time)
-            counted = clip(current[scope]) if clip else current[scope]
-            if counted.length > longest.length:
-                name = scope
-                longest = counted
+    for selected, describe in ((completed, _describe_operation), (with_key, _describe_key)):
+        for series, _ in find_failure_series(selected, describe):
+            start = series[0].end
+            for earlier, request in pairwise(series):
+                if request.start - earlier.end > max_idle:
+                    start = request.end
+                outage = Outage(start, request.end)
+                counted = clip(outage) if clip else outage
+                if counted.length > longest.length:
+                    name = describe(request)
+                    longest = counted
     return name, longest
 
 
+def _describe_operation(request: LedgerEntry) -> str:
+    return f"`{request.operation}`"
+
+
+def _describe_key(request: LedgerEntry) -> str:
+    return f"key {request.key}"
+
+
 def find_longest_outage(
-    history: History,
+    requests: Sequence[LedgerEntry],
     faults: Sequence[FaultInterval],
-    calls: Sequence[Call],
     operation: str | None = None,
     clip: Callable[[Outage], Outage] | None = None,
 ) -> tuple[str, Outage]:
@@ -145,9 +168,8 @@ def find_longest_outage(
     is the wait of an operation that may block in a healthy system, as on a held lock.
 
     Args:
-        history: The history.
-        faults: Its faults.
-        calls: Those of its calls that show whether the system was available.
+        requests: The result of `list_measured_requests`.
+        faults: The history's faults.
         operation: The only operation to consider, once the start-up is over.
         clip: Returns the part of an outage that counts. By default, all of it does.
 
@@ -155,23 +177,16 @@ def find_longest_outage(
         The operation or key, and the outage. The former is "" if nothing at all was served for at
             least nine tenths of that time.
     """
-    kinds = _classify_events(calls)
-    ops = [op for op in _client_ops_by_time(history) if op.index in kinds]
-    first_answer = next((op.time for op in ops if op.type != INVOKE and is_answer(op)), 0)
+    first_answer = min((request.end for request in requests if request.is_served), default=0)
     started = min([first_answer, *(fault.start for fault in faults)])
     if operation is not None:
-        ops = [op for op in ops if op.f == operation]
-        calls = [call for call in calls if call.invoke.f == operation]
-    trackers = defaultdict(_OutageTracker, {"": _OutageTracker()})
-    for op in ops:
-        trackers[""].record(op)
-        trackers[kinds[op.index]].record(op)
+        requests = [request for request in requests if request.call.invoke.f == operation]
+    outages = {"": find_outages(requests)} | _find_outages_by(requests, attrgetter("operation"))
 
-    end = _history_end(history)
     name = ""
     longest = Outage(0, 0)
-    for f, tracker in trackers.items():
-        for outage in tracker.finish(end):
+    for f in outages:
+        for outage in outages[f]:
             if clip:
                 outage = clip(outage)
             start = max(outage.start, started)
@@ -179,37 +194,12 @@ def find_longest_outage(
                 name = f"`{f}`" if f else ""
                 longest = Outage(start, outage.end)
     # Requests for one key are rare, so the wait for the next one must not count.
-    scope, series = find_longest_failure_series(calls, started, IDLE_THRESHOLD, clip)
+    scope, series = find_longest_failure_series(requests, started, IDLE_THRESHOLD, clip)
     if series.length > longest.length:
         name = scope
         longest = series
-    total = longest_outage(trackers[""].finish(end), longest.start, longest.end)
+    total = longest_outage(outages[""], longest.start, longest.end)
     return ("" if total.length >= 0.9 * longest.length else name), longest
-
-
-def _classify_events(calls: Sequence[Call]) -> dict[int, str]:
-    """Return the kind of operation of each invocation and completion that counts, by index."""
-    kinds = {}
-    for call in calls:
-        if not _shows_availability(call.last_op):
-            continue
-        kind = classify_operation(call.invoke)
-        is_wait = _is_normal_wait(call)
-        if not is_wait:
-            kinds[call.invoke.index] = kind
-        if call.completion is not None and (not is_wait or is_answer(call.completion)):
-            kinds[call.completion.index] = kind
-    return kinds
-
-
-def _shows_availability(op: Op) -> bool:
-    """Return False if the client skipped the request, or the workload crashed the client."""
-    return op.error is UNSET or (was_sent(op) and op.error != CLIENT_DIED)
-
-
-def _is_normal_wait(call: Call) -> bool:
-    """Return whether a call may have blocked as in a healthy system, such as on a held lock."""
-    return may_block(call.invoke) and (call.completion is None or is_served(call.completion))
 
 
 def describe_sparse_failures(scope: str, series: Outage) -> str:
@@ -260,19 +250,13 @@ def _name_faults(faults: Sequence[FaultInterval]) -> str:
     return join_with_conjunction(list(names), "and")
 
 
-def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
-    """Return the outages of each operation type `f`, sorted by `f`."""
-    ignored = {
-        call.invoke.index
-        for call in history.calls
-        if _is_normal_wait(call) or not _shows_availability(call.last_op)
-    }
-    trackers = defaultdict[str, _OutageTracker](_OutageTracker)
-    for op in _client_ops_by_time(history):
-        if op.index not in ignored:
-            trackers[op.f].record(op)
-    end = _history_end(history)
-    return {f: trackers[f].finish(end) for f in sorted(trackers)}
+def _find_outages_by(
+    requests: Sequence[LedgerEntry], get_name: Callable[[LedgerEntry], str]
+) -> dict[str, list[Outage]]:
+    groups = defaultdict[str, list[LedgerEntry]](list)
+    for request in requests:
+        groups[get_name(request)].append(request)
+    return {name: find_outages(groups[name]) for name in sorted(groups)}
 
 
 def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outage:
@@ -314,7 +298,7 @@ def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> lis
     """
     if not faults:
         return []
-    outages_by_f = find_outages_by_f(history)
+    outages_by_f = _find_outages_by(list_measured_requests(history), attrgetter("call.invoke.f"))
     boundaries = sorted({time for fault in faults for time in (fault.onset, fault.end)})
 
     def longest_after(onset: Nanos, time: Nanos, fault: FaultInterval) -> dict[str, Outage]:
@@ -336,12 +320,6 @@ def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> lis
         )
         for fault in faults
     ]
-
-
-def _client_ops_by_time(history: History) -> list[Op]:
-    """Return the clients' invocations and completions, sorted by time."""
-    ops = [op for op in history.ops if type(op.process) is int]
-    return sorted(ops, key=attrgetter("time"))  # Other tools may not sort by time.
 
 
 def _history_end(history: History) -> Nanos:

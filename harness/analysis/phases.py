@@ -13,11 +13,13 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, find_fault_intervals
+from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import is_answer, was_sent
+from weaklink.harness.client.served import Outcome
 from weaklink.harness.contracts.performance import RunPhase
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import EVENT_LIMIT_F, FAIL, OK
+from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import EVENT_LIMIT_F
 
 # The requests in progress at either end of a phase change its throughput by about the ratio of
 # their latency to its length. Queues also take several latencies to reach their steady state.
@@ -57,18 +59,18 @@ class RequestSample(Struct):
         """The number of requests, whether or not they were served."""
         return len(self.latencies) + self.failed + self.timeouts + self.unknown
 
-    def add_unsuccessful(self, call: Call) -> None:
-        """Add a request that did not complete ok."""
-        completion = call.completion
-        if completion is None or completion.code == "timeout":
+    def add(self, request: LedgerEntry) -> None:
+        """Add a request with any outcome."""
+        if request.is_served:
+            self.latencies.append(request.end - request.start)
+            if request.outcome is Outcome.REJECTED:
+                self.rejected += 1
+        elif request.call.completion is None or request.code == "timeout":
             self.timeouts += 1
-        elif completion.type != FAIL:
-            self.unknown += 1
-        elif is_answer(completion):
-            self.rejected += 1
-            self.latencies.append(completion.time - call.invoke.time)
-        else:
+        elif request.call.is_failed:
             self.failed += 1
+        else:
+            self.unknown += 1
 
     def extend(self, other: RequestSample) -> None:
         """Add all requests of another sample."""
@@ -142,49 +144,41 @@ class PhasedRequests(Struct, frozen=True):
 def split_into_phases(
     history: History, time_limit: Nanos, listed_ops: int | None = None
 ) -> PhasedRequests:
-    """Find the phases of a run and their requests, without the start-up and the final reads.
+    """Find the phases of a run and the workload's requests, without start-up and refusals.
 
     Args:
         history: The history of the run.
         time_limit: The plan's time limit.
         listed_ops: The length of the plan's `ops`, if it has that key.
     """
+    ledger = get_ledger(history)
     faults = find_disturbed_periods(history)
-    end = min([time_limit, *(op.time for op in history.observations(EVENT_LIMIT_F))])
+    event_limits = (op.time for op in history.observations(EVENT_LIMIT_F))
+    end = min([ledger.workload_start + time_limit, *event_limits])
     if faults:  # After a slow start-up, faults and clients continue beyond the time limit.
         end = max(end, faults[-1][0])
         faults += [(fault.start, fault.end) for fault in find_fault_intervals(history)]
 
-    calls = [call for call in history.calls[:listed_ops] if call.invoke.time < end]
-    if not calls:
+    listed = history.calls[:listed_ops]
+    last_index = listed[-1].invoke.index if listed else -1
+    requests = [
+        request
+        for request in ledger.select(RunStage.WORKLOAD)
+        if request.start < end and request.call.invoke.index <= last_index
+        if request.outcome is not Outcome.REFUSED
+    ]
+    if not requests:
         return PhasedRequests()
-    last_activity = max(
-        history.end_time if call.completion is None else call.completion.time for call in calls
-    )
-    start = min([_find_startup_end(calls), *(fault_start for fault_start, _ in faults)])
+    last_activity = max(request.end for request in requests)
+    first_served = min((request.end for request in requests if request.is_served), default=0)
+    start = min([first_served, *(fault_start for fault_start, _ in faults)])
     periods = _divide_time(start, min(end, last_activity), faults)
     if periods:
-        return _assign_requests(calls, periods)
+        return _assign_requests(requests, periods, ledger.workload_start)
     if start >= end:
-        return PhasedRequests(startup=start, startup_unserved=len(_list_unserved(calls)))
+        unserved = sum(1 for request in requests if not request.is_served)
+        return PhasedRequests(startup=start - ledger.workload_start, startup_unserved=unserved)
     return PhasedRequests()
-
-
-def _list_unserved(calls: Iterable[Call]) -> list[Call]:
-    sent = (call for call in calls if was_sent(call.last_op))
-    return [call for call in sent if call.completion is None or not is_answer(call.completion)]
-
-
-def _find_startup_end(calls: Sequence[Call]) -> Nanos:
-    """Return when the first request was served, or 0 if none was."""
-    first: Nanos | None = None
-    for call in calls:
-        if first is not None and call.invoke.time >= first:
-            break
-        is_earlier = first is None or call.end_time < first
-        if is_earlier and call.completion is not None and is_answer(call.completion):
-            first = call.end_time
-    return first or 0
 
 
 def _divide_time(
@@ -212,7 +206,9 @@ def _divide_time(
     return merged
 
 
-def _assign_requests(calls: Sequence[Call], periods: Sequence[PhasePeriod]) -> PhasedRequests:
+def _assign_requests(
+    requests: Sequence[LedgerEntry], periods: Sequence[PhasePeriod], workload_start: Nanos
+) -> PhasedRequests:
     """Group the requests by phase and operation. One that overlaps a fault counts as `DURING`."""
     samples: dict[RunPhase, dict[str, RequestSample]] = {
         period.phase: defaultdict(RequestSample) for period in periods
@@ -220,41 +216,29 @@ def _assign_requests(calls: Sequence[Call], periods: Sequence[PhasePeriod]) -> P
     by_period = [samples[period.phase] for period in periods]
     starts = [period.start for period in periods]
     end = periods[-1].end
-    startup_calls = []
-    for call in calls:
-        name = call.invoke.f
-        completion = call.completion
-        is_ok = completion is not None and completion.type == OK
-        if not is_ok and not was_sent(call.last_op):
-            continue
-        invoked_at = call.invoke.time
-        completed_at = end if completion is None else completion.time
-        first = bisect_right(starts, invoked_at) - 1  # It is -1 during the start-up.
-        last = bisect_right(starts, completed_at) - 1
-        if is_ok and starts[0] < completed_at <= end:
+    unserved = []
+    for request in requests:
+        name = request.call.invoke.f
+        first = bisect_right(starts, request.start) - 1  # It is -1 during the start-up.
+        last = bisect_right(starts, request.end) - 1
+        if request.outcome is Outcome.OK and starts[0] < request.end <= end:
             by_period[last][name].successes += 1
 
         if first < last and _has_fault(periods[max(first, 0) : last + 1]):
-            sample = samples[RunPhase.DURING][name]
+            samples[RunPhase.DURING][name].add(request)
         elif first >= 0:
-            sample = by_period[first][name]
-        else:
-            startup_calls.append(call)
-            continue
+            by_period[first][name].add(request)
+        elif not request.is_served:
+            unserved.append(request)
         if first >= 0:
             by_period[first][name].invocations += 1
-        if is_ok:
-            sample.latencies.append(completed_at - invoked_at)
-        else:
-            sample.add_unsuccessful(call)
 
-    unserved = _list_unserved(startup_calls)
-    wait_ends = [end if call.completion is None else call.completion.time for call in unserved]
-    first_request = calls[0].invoke.time
+    wait_ends = [request.end if request.call.completion else end for request in unserved]
+    first_request = requests[0].start
     return PhasedRequests(
         periods,
         samples,
-        startup=starts[0],
+        startup=max(0, starts[0] - workload_start),
         startup_unserved=len(unserved),
         startup_wait=max(first_request, starts[0], *wait_ends) - first_request,
         load_duration=end - first_request,

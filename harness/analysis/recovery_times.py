@@ -30,9 +30,10 @@ from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     nemesis_events,
 )
+from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.client.served import classify_operation
-from weaklink.harness.history.history import Call, History
+from weaklink.harness.client.served import Outcome
+from weaklink.harness.history.history import History
 
 COMMON_SHARE = 0.1
 _FAILOVER_CAUSES = frozenset({KILL_KIND, "pause", "partition"})
@@ -66,11 +67,11 @@ class RecoveryTimes(Struct, frozen=True):
 class _Successes:
     """An index of the successful operations of the common kinds."""
 
-    def __init__(self, calls: Sequence[Call]) -> None:
+    def __init__(self, requests: Sequence[LedgerEntry]) -> None:
         by_kind = defaultdict[str, list[tuple[Nanos, Nanos]]](list)
-        for call in calls:
-            if call.is_ok:
-                by_kind[classify_operation(call.invoke)].append((call.invoke.time, call.end_time))
+        for request in requests:
+            if request.outcome is Outcome.OK:
+                by_kind[request.operation].append((request.start, request.end))
         total = sum(map(len, by_kind.values()))
 
         # For each kind, the invocation times, and the earliest completion from each of them on.
@@ -96,7 +97,7 @@ def measure_recovery_times(history: History, faults: Sequence[FaultInterval]) ->
     outages = [fault for fault in faults if fault.name not in _BACKGROUND_FAULTS]
     if not outages:
         return RecoveryTimes()
-    successes = _Successes(history.calls)
+    successes = _Successes(get_ledger(history).requests)
     heal_starts = {
         (event.package, event.completed_at): event.invoked_at
         for event in nemesis_events(history)

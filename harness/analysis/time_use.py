@@ -6,9 +6,11 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import is_local, is_served
+from weaklink.harness.client.served import is_local
 from weaklink.harness.contracts.driver import PROMPT_RESPONSE
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 
 
@@ -75,13 +77,15 @@ def divide_run_clock(
         end: When the driver had collected the final states.
         awaits_startup: Whether the time limit counted from the first response, if that was late.
     """
-    completions = (call.completion for call in history.calls if call.completion)
-    served = (op.time for op in completions if is_served(op) and not is_local(op))
-    start = min(served, default=None)
+    ledger = get_ledger(history)
+    served = (request for request in ledger.select(RunStage.WORKLOAD) if request.is_served)
+    start = min((r.end for r in served if not is_local(r.call.invoke)), default=None)
     if start is None:
         return TimeUse(start_s=end / SECOND)
 
-    if awaits_startup and start > PROMPT_RESPONSE:
+    if ledger.workload_start:
+        time_limit += ledger.workload_start
+    elif awaits_startup and start > PROMPT_RESPONSE:
         time_limit += start
     last_activity = max(call.last_op.time for call in history.calls)
     workload_end = max(start, min(time_limit, last_activity))

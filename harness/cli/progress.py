@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.contracts.nemesis import find_fault_kind, get_fault_name
+from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
@@ -29,6 +30,8 @@ class RunProgress:
     def __init__(self) -> None:
         self.counts = {OK: 0, FAIL: 0, INFO: 0}
         self._next_index = 0
+        self._workload_start: Nanos = 0
+        self._stage: str = RunStage.WORKLOAD
         self._nemesis_ops = NemesisPairing()
         self._active_faults: dict[tuple[str, str], str] = {}
 
@@ -39,6 +42,10 @@ class RunProgress:
                 self._track_fault(op)
             elif op.type != INVOKE and isinstance(op.process, int):
                 self.counts[op.type] += 1
+            elif op.f == STAGE_F and not op.is_client:
+                self._stage = op.value
+                if op.value == RunStage.WORKLOAD:
+                    self._workload_start = op.time
         self._next_index = len(ops)
 
     def _track_fault(self, op: Op) -> None:
@@ -84,7 +91,9 @@ class RunProgress:
 
     def format_time_left(self, now: Nanos, total: Nanos) -> str:
         """Format the remaining time as "8 s left", or say what the run does after its limit."""
-        if remaining := seconds_left(now, total):
+        if self._stage in (RunStage.BASELINE, RunStage.SERVICE_CHECK):
+            return "checking the service"
+        if remaining := seconds_left(now - self._workload_start, total):
             return f"{remaining} s left"
         if self._nemesis_ops.pending:
             return "waiting for faults to end"

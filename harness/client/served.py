@@ -1,6 +1,6 @@
-"""Tell from a completion whether the system served the request.
+"""Classify the outcome of one request, for the ledger and for code that acts during a run.
 
-The clients of custom operations say so in `Op.served`. The operations of built-in workloads have
+The clients of custom operations say in `Op.served` whether it was served. Built-in operations have
 fixed names and error codes, whose meaning this module defines. The codes also classify the custom
 operations in histories that were saved without `Op.served`.
 """
@@ -8,10 +8,11 @@ operations in histories that were saved without `Op.served`.
 from __future__ import annotations
 
 import re
+from enum import Enum, auto
 
 from msgspec import UNSET
 
-from weaklink.harness.history.op import FAIL, OK, Op
+from weaklink.harness.history.op import CLIENT_DIED, FAIL, INVOKE, OK, Op
 
 PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 READ_ONLY_TXN = "read-only txn"
@@ -22,7 +23,19 @@ _UNCONDITIONAL_OPS = frozenset(
      "enqueue", "push", "send"}
 )  # fmt: skip
 _BLOCKING_OPS = frozenset(
-    {"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"}
+    {
+        "acquire",
+        "lock",
+        "take",
+        "dequeue",
+        "pop",
+        "poll",
+        "receive",
+        "reserve",
+        "lead",
+        "enter",
+        "leave",
+    }
 )
 _DATA_ERRORS = frozenset(
     {"precondition-failed", "bad-version", "empty", "present", "absent", "no-node", "node-exists",
@@ -41,6 +54,28 @@ _SERVER_STATE_MESSAGE = re.compile(
     r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
     r"|read.?only|permission denied"
 )
+
+
+class Outcome(Enum):
+    """How a request ended."""
+
+    OK = auto()
+    REJECTED = auto()  # As a healthy system may, such as a compare-and-set with the wrong value.
+    REFUSED = auto()  # With a known refusal, while another node served the operation.
+    ERROR = auto()
+    NO_ANSWER = auto()
+    BLOCKED = auto()  # It timed out as it may in a healthy system, such as on a held lock.
+    NOT_SENT = auto()  # The client skipped it, or the workload crashed the client.
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the system gave an answer that a healthy system can give."""
+        return self is Outcome.OK or self is Outcome.REJECTED
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether a healthy node would not have done this."""
+        return self is Outcome.ERROR or self is Outcome.NO_ANSWER
 
 
 def classify_operation(op: Op) -> str:
@@ -68,39 +103,40 @@ def is_read_micro_op(micro_op: object) -> bool:
     return False
 
 
-def is_served(completion: Op) -> bool:
-    """Return whether an operation succeeded, or failed in a way that a healthy system allows."""
-    if completion.type == OK:
-        return True
+def classify_outcome(op: Op) -> Outcome:
+    """Return the outcome of a completion, or of an invocation that never completed.
+
+    The result is never `REFUSED`, because that also depends on the other requests of the history.
+
+    >>> from weaklink.harness.history.op import fail, invoke
+    >>> [classify_outcome(fail(invoke(f), "busy")).name for f in ("acquire", "write")]
+    ['REJECTED', 'ERROR']
+    """
+    if op.type == OK:
+        return Outcome.OK
+    code = "timeout" if op.type == INVOKE else str(op.code)
+    if code in ("not-sent", CLIENT_DIED):
+        return Outcome.NOT_SENT
+    if code == "timeout":
+        is_expected = may_block(op) if op.served is UNSET else op.served
+        return Outcome.BLOCKED if is_expected else Outcome.NO_ANSWER
+    if _is_rejection(op, code):
+        return Outcome.REJECTED
+    return Outcome.NO_ANSWER if code in _NO_ANSWER_ERRORS else Outcome.ERROR
+
+
+def _is_rejection(completion: Op, code: str) -> bool:
     if completion.served is not UNSET:
         return completion.served
-    code = str(completion.code)
-    if code == "timeout":
-        return may_block(completion)
     if _builtin_name(completion) in _UNCONDITIONAL_OPS:
         return code in _DATA_ERRORS
     is_rejected = completion.type == FAIL and not is_outage_error(completion)
     return is_rejected or code == "unexplained-exception"
 
 
-def is_answer(completion: Op) -> bool:
-    """Return whether a request was sent and served, and did not end with a timeout."""
-    return is_served(completion) and was_sent(completion) and completion.code != "timeout"
-
-
-def was_sent(completion: Op) -> bool:
-    """Return False if the client skipped the request, for example because it held no lock."""
-    return completion.error is UNSET or completion.code != "not-sent"
-
-
 def is_local(op: Op) -> bool:
     """Return whether a client can perform an operation alone, so that a success proves nothing."""
     return _builtin_name(op) == "assign"
-
-
-def was_answered(completion: Op) -> bool:
-    """Return whether the node responded to a request, even if only with an error."""
-    return str(completion.code) not in _NO_ANSWER_ERRORS
 
 
 def may_block(op: Op) -> bool:

@@ -82,6 +82,23 @@ class DumpStacksCommand(Struct, frozen=True, gc=False):
     nodes: tuple[NodeId, ...]
 
 
+class CompareReplicasCommand(Struct, frozen=True, gc=False):
+    """Tells the driver to take the nodes' final states now, before clients overwrite their data.
+
+    It answers with the "state" observation REPLICAS_COMPARED.
+    """
+
+
+class CheckHealthCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to run the health check of each running program once.
+
+    It answers with the "state" observation HEALTH_CHECKED, whose field `observed` maps each node
+    that failed to the reason.
+    """
+
+
+REPLICAS_COMPARED = "replicas-compared"
+HEALTH_CHECKED = "health-checked"
 REPLICAS_SETTLED = "replicas-settled"
 REPLICAS_BEHIND = "replicas-behind"
 # A "state" observation, repeated while it holds: the node is in a damaged minority, has exited,
@@ -94,6 +111,8 @@ DriverCommand = (
     | WakeCommand
     | AwaitReplicasCommand
     | DumpStacksCommand
+    | CompareReplicasCommand
+    | CheckHealthCommand
     | StopCommand
 )
 

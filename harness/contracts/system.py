@@ -232,6 +232,11 @@ class System(ABC):
         """Whether nodes can report their state, which the convergence checker compares."""
         return False
 
+    @property
+    def declares_refusals(self) -> bool:
+        """Whether clients report every refusal as `not-leader`, so that runs need no baseline."""
+        return False
+
 
 class StateMachineSystem(System):
     """A system whose nodes are state machines without I/O, which run simulated or live.
@@ -273,6 +278,11 @@ class StateMachineSystem(System):
     @property
     def reports_state(self) -> bool:
         """Always true: every state machine has a `dump` method."""
+        return True
+
+    @property
+    def declares_refusals(self) -> bool:
+        """Whether runs need no baseline. A state machine's client knows its protocol."""
         return True
 
     @property

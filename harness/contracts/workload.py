@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.options import Options
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.service_check import ServiceSequence
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
@@ -70,6 +71,8 @@ class Workload(Struct, frozen=True):
         smoke_generator: Generates each operation once, in an order in which they can succeed, for
             one client. Without it, a smoke run uses `generator` until each operation has worked.
         replaces_keys: Whether new keys take the place of the first `keys` during a run.
+        service_sequence: The steps with which the service check shows that the system works.
+            Without them, each operation only has to succeed again after the faults.
     """
 
     name: str
@@ -92,6 +95,7 @@ class Workload(Struct, frozen=True):
     exports: Mapping[str, Callable[[History, Path], None]] = {}
     smoke_generator: Any = None  # harness.generator.Generator or None
     replaces_keys: bool = False
+    service_sequence: ServiceSequence | None = None
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """Return the variant of this workload to run on a particular system.

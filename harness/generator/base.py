@@ -13,8 +13,10 @@ from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, ProcessId
 
 FOREVER: Nanos = 1 << 62  # As a wake-up time: wait for an event, with no deadline.
 LOG = "log"  # The op type of a log message, which is not recorded in the history.
-AWAIT_REPLICAS = "await-replicas"  # The op type that becomes an AwaitReplicasCommand. Not recorded.
-DUMP_STACKS = "dump-stacks"  # The op type that becomes a DumpStacksCommand. Not recorded.
+# The types of ops that instruct the interpreter, and occupy no thread. See script.py.
+DRIVER_REQUEST = "driver-request"  # Its value is a command for the driver.
+RECORD = "record"  # It becomes an observation in the history.
+NEW_CLIENTS = "new-clients"
 
 GOLDEN_RATIO_HASH = 0x9E3779B1  # 2**32 divided by the golden ratio; its multiples spread evenly.
 

@@ -6,20 +6,19 @@ from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import (
-    AwaitReplicasCommand,
     DriverCommand,
-    DumpStacksCommand,
     InjectCommand,
     InvokeCommand,
     StopCommand,
     WakeCommand,
 )
 from weaklink.harness.generator.base import (
-    AWAIT_REPLICAS,
-    DUMP_STACKS,
+    DRIVER_REQUEST,
     FOREVER,
     LOG,
+    NEW_CLIENTS,
     NOTHING,
+    RECORD,
     Context,
     Generator,
     GeneratorLike,
@@ -37,6 +36,7 @@ from weaklink.harness.history.op import (
     OK,
     Op,
     ProcessId,
+    observation,
 )
 
 _GENERATOR_OBSERVATIONS = (*NODE_REPORT_FS, EVENT_LIMIT_F)  # By `f`. Generators see only these.
@@ -214,11 +214,16 @@ class Interpreter:
         if op.type == LOG:
             self._log(str(op.value))
             return
-        if op.type == AWAIT_REPLICAS:
-            commands.append(AwaitReplicasCommand())
+        if op.type == DRIVER_REQUEST:
+            commands.append(op.value)
             return
-        if op.type == DUMP_STACKS:
-            commands.append(DumpStacksCommand(op.value))
+        if op.type == RECORD:
+            self._record(_with_index_and_time(observation(op.f, op.value), self._index, now))
+            self._index += 1
+            return
+        if op.type == NEW_CLIENTS:
+            for thread in range(self._concurrency):
+                self._retire_process(thread + 1)
             return
         if op.index != self._index or op.time != now:
             op = _with_index_and_time(op, self._index, now)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable
 from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.client.served import classify_outcome, is_local
 from weaklink.harness.contracts.driver import PROMPT_RESPONSE
 from weaklink.harness.generator.base import (
     FOREVER,
@@ -22,11 +23,7 @@ from weaklink.harness.generator.base import (
     to_generator,
 )
 from weaklink.harness.generator.threads import clients, nemesis
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
-
-
-def _is_ok(completion: Op) -> bool:
-    return completion.type == OK
+from weaklink.harness.history.op import NEMESIS, Op
 
 
 class RecoveryObserver(Protocol):
@@ -39,6 +36,32 @@ class RecoveryObserver(Protocol):
         """Return whether clients should continue at the time `now`."""
 
 
+class AfterBaseline(Struct, frozen=True):
+    """Emits the ops of `baseline`, and then those of `run` if `has_passed` returns True.
+
+    Meanwhile `run` receives the nodes' reports, such as the first leader's, which are not repeated.
+    """
+
+    baseline: Generator
+    has_passed: Callable[[], bool]
+    run: Generator
+
+    wants_events = True
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the baseline's next op, or continue as the rest of the run."""
+        step = self.baseline.op(ctx)
+        if step is None:
+            return self.run.op(ctx) if self.has_passed() else None
+        return step[0], replace(self, baseline=step[1])
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a client's event to the baseline, and any other to the rest of the run."""
+        if event.is_client:
+            return replace(self, baseline=self.baseline.update(ctx, event))
+        return replace(self, run=self.run.update(ctx, event))
+
+
 class AfterFirstResponse(Struct, frozen=True):
     """Holds back a generator until the system serves a request, and then starts its clock.
 
@@ -49,7 +72,6 @@ class AfterFirstResponse(Struct, frozen=True):
 
     inner: Generator
     timeout: Nanos
-    is_served: Callable[[Op], bool]
     origin: Nanos = -1
     has_started: bool = False
 
@@ -88,7 +110,12 @@ class AfterFirstResponse(Struct, frozen=True):
         """
         origin = self.origin
         inner = self.inner
-        if origin < 0 and event.is_client and event.type != INVOKE and self.is_served(event):
+        if (
+            origin < 0
+            and event.is_client
+            and classify_outcome(event).is_served
+            and not is_local(event)
+        ):
             origin = 0 if ctx.time <= PROMPT_RESPONSE else ctx.time
         if inner.wants_events:
             if origin:
@@ -106,6 +133,7 @@ class UntilRecovered(Struct, frozen=True):
     nemesis: Generator
     timeout: Nanos
     observer: RecoveryObserver
+    ends_with_clients: bool = False
     deadline: Nanos = -1  # -1 until the last nemesis operation has completed.
     is_draining: bool = False  # The observer was satisfied, but pending requests may still fail.
     nemesis_idle_until: Nanos = 0  # The end of a firm wait, during which polls are skipped.
@@ -141,7 +169,8 @@ class UntilRecovered(Struct, frozen=True):
         """Emit a client op, or wait until `wake_at` at the latest."""
         step = self.clients.op(ctx)
         if step is None:
-            return None if self.deadline >= 0 else (Pending(wake_at), self)
+            is_over = self.deadline >= 0 or self.ends_with_clients
+            return None if is_over and ctx.is_idle else (Pending(wake_at), self)
         result, ops = step
         if type(result) is Pending:
             result = Pending(min(wake_at, result.at), is_firm and result.is_firm)
@@ -163,8 +192,8 @@ def until_recovered(
     timeout: Nanos,
     observer: RecoveryObserver,
     *,
-    is_served: Callable[[Op], bool] = _is_ok,
-    startup_timeout: Nanos = 0,
+    startup_timeout: Nanos | None = None,
+    ends_with_ops: bool = False,
 ) -> Generator:
     """Run client `ops` concurrently with `faults`, and then until the system has recovered.
 
@@ -173,96 +202,15 @@ def until_recovered(
         faults: The nemesis operations.
         timeout: How long clients continue at most after the faults end, in nanoseconds.
         observer: Decides when the system has recovered.
-        is_served: Returns whether a completion shows that the system works.
         startup_timeout: How long the faults wait at most for the first served request. If that
-            request takes more than a second, their schedule counts from its completion.
+            request takes more than a second, their schedule counts from its completion. With 0, it
+            counts from the first poll, and with None, from the start of the run.
+        ends_with_ops: Whether to end as soon as `ops` is exhausted.
 
     Returns:
         A generator of both kinds of operations.
     """
     schedule = nemesis(to_generator(faults))
-    if startup_timeout:
-        schedule = AfterFirstResponse(schedule, startup_timeout, is_served)
-    return UntilRecovered(clients(to_generator(ops)), schedule, timeout, observer)
-
-
-class ExtensibleTimeLimit(Struct, frozen=True):
-    """Ends at a time limit, unless a kind of request that used to be served is failing then.
-
-    Attributes:
-        pending: The kind of each client's pending request.
-        served: The kinds of request that were served at any time.
-        failing: Those of them whose latest request failed. During the extension this set only
-            shrinks, so that occasional failures do not keep the run going.
-    """
-
-    inner: Generator
-    limit: Nanos
-    max_extension: Nanos
-    classify: Callable[[Op], Hashable]
-    is_served: Callable[[Op], bool]
-    deadline: Nanos = -1
-    is_extended: bool = False
-    pending: Mapping[ProcessId, Hashable] = {}
-    served: frozenset[Hashable] = frozenset()
-    failing: frozenset[Hashable] = frozenset()
-
-    wants_events = True
-
-    def op(self, ctx: Context) -> GeneratorStep:
-        """Emit the wrapped generator's next op, or end once the limit or the extension is over."""
-        if self.deadline < 0:
-            return replace(self, deadline=ctx.time + self.limit).op(ctx)
-        if self.is_extended and (ctx.time >= self.deadline or not self.failing):
-            return None
-        if ctx.time >= self.deadline:
-            if self.pending:  # These requests may still fail.
-                return Pending(FOREVER), self
-            return replace(self, deadline=ctx.time + self.max_extension, is_extended=True).op(ctx)
-
-        step = self.inner.op(ctx)
-        if step is None:
-            return None
-        result, inner = step
-        if type(result) is Pending:
-            result = Pending(min(result.at, self.deadline))
-        return result, replace(self, inner=inner)
-
-    def update(self, ctx: Context, event: Op) -> Generator:
-        """Note the outcome of a request, and pass the event to the wrapped generator."""
-        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
-        pending = dict(self.pending)
-        served = self.served
-        failing = self.failing
-        if event.is_client and event.type == INVOKE:
-            pending[event.process] = self.classify(event)
-        elif event.process in pending:
-            kind = pending.pop(event.process)
-            if self.is_served(event):
-                served |= {kind}
-                failing -= {kind}
-            elif kind in served and not self.is_extended:
-                failing |= {kind}
-        return replace(self, inner=inner, pending=pending, served=served, failing=failing)
-
-
-def extensible_time_limit(
-    limit: Nanos,
-    max_extension: Nanos,
-    source: GeneratorLike,
-    *,
-    classify: Callable[[Op], Hashable],
-    is_served: Callable[[Op], bool] = _is_ok,
-) -> Generator:
-    """Emit ops for `limit`, and then until each kind that has begun to fail is served again.
-
-    A few failures at the end of a run do not show whether the system has stopped for good.
-
-    Args:
-        limit: The usual duration, in nanoseconds from the first poll.
-        max_extension: The longest additional time, in nanoseconds.
-        source: The operations.
-        classify: Returns the kind of an invocation, such as its name and node.
-        is_served: Returns whether a completion shows that the system works.
-    """
-    return ExtensibleTimeLimit(to_generator(source), limit, max_extension, classify, is_served)
+    if startup_timeout is not None:
+        schedule = AfterFirstResponse(schedule, startup_timeout)
+    return UntilRecovered(clients(to_generator(ops)), schedule, timeout, observer, ends_with_ops)

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import was_answered
+from weaklink.harness.client.served import Outcome, classify_outcome
 from weaklink.harness.contracts.driver import NODE_LOST
 from weaklink.harness.generator.base import (
     LOG,
@@ -270,7 +270,9 @@ class RetryGenerator(Struct, frozen=True):
             process: other for process, other in self.pending.items() if process != event.process
         }
         assert attempt.first_sent is not None
-        may_wait = ctx.time < attempt.first_sent + self.answer_timeout and not was_answered(event)
+        may_wait = ctx.time < attempt.first_sent + self.answer_timeout and classify_outcome(
+            event
+        ) in (Outcome.NO_ANSWER, Outcome.BLOCKED)
         if event.type == OK or (attempt.remaining <= 1 and not may_wait):
             return replace(self, pending=pending)
         backoff = self.backoff if attempt.remaining > 1 else SECOND

@@ -1,13 +1,12 @@
-"""Generators that end a phase early, to bound the work of a simulated run."""
+"""Generators that end a phase early, to bound the work of a run."""
 
 from __future__ import annotations
-
-from collections.abc import Callable
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.client.served import classify_outcome
 from weaklink.harness.generator.base import (
     NOTHING,
     PENDING,
@@ -60,7 +59,6 @@ class UntilOutage(Struct, frozen=True):
 
     inner: Generator
     timeout: Nanos
-    is_served: Callable[[Op], bool]
     failures: int = 0
     failing_since: Nanos = 0
 
@@ -85,23 +83,20 @@ class UntilOutage(Struct, frozen=True):
         return replace(
             self,
             inner=inner,
-            failures=0 if self.is_served(event) else self.failures + 1,
+            failures=self.failures + 1 if classify_outcome(event).is_failure else 0,
             failing_since=self.failing_since if self.failures else ctx.time,
         )
 
 
-def until_outage(
-    timeout: Nanos, is_served: Callable[[Op], bool], source: GeneratorLike
-) -> Generator:
+def until_outage(timeout: Nanos, source: GeneratorLike) -> Generator:
     """Emit ops of `source` until the system has stopped serving them.
 
     Args:
         timeout: How long all requests must have failed, in nanoseconds. There must also be at
             least MIN_OUTAGE_FAILURES of them.
-        is_served: Returns whether a completion shows that the system works.
         source: The clients' operations.
 
     Returns:
         A generator that omits operations only if the last requests all failed.
     """
-    return UntilOutage(to_generator(source), timeout, is_served)
+    return UntilOutage(to_generator(source), timeout)

@@ -66,7 +66,14 @@ _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
 _YAML_STR_TAG = "tag:yaml.org,2002:str"
 _YAML_MAP_TAG = "tag:yaml.org,2002:map"
 # The keys that a saved plan has only if they are in use.
-_OMITTED_IF_EMPTY = ("burst_on_role_change", "pinned_clients", "limits", "overrides", "secrets")
+_OMITTED_IF_EMPTY = (
+    "burst_on_role_change",
+    "pinned_clients",
+    "refusals",
+    "limits",
+    "overrides",
+    "secrets",
+)
 _OMITTED_IF_NONE = ("rate", "recovery_time")
 
 
@@ -412,6 +419,8 @@ class PlanDocument(Options, kw_only=False):
         recovery_time: How long the system may take to recover from the last fault, and the wait
             before the final reads. If it is not set, the wait is 5 s, and a late recovery is only a
             warning.
+        refusals: The error codes with which a healthy node may decline a request, such as
+            `status-429`. Some node must still serve each operation.
         limits: Bounds on the latency, throughput and outages of operations.
         checkers: Additional checkers, by name or as `module:factory`.
         expect: The expected verdict of each checker. The default is `valid`. A list of finding
@@ -446,6 +455,7 @@ class PlanDocument(Options, kw_only=False):
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = DEFAULT_NODES
     hosts: _Hosts = "local"
     recovery_time: Duration | None = None
+    refusals: OneOrMany[str | int] = ()
     limits: OneOrMany[PerformanceLimit] = ()
     checkers: OneOrMany[str] = ()
     expect: Mapping[str, Verdict | Annotated[tuple[str, ...], Meta(min_length=1)]] = {}

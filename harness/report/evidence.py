@@ -225,7 +225,7 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
         "roles": describe_role_changes(evidence.role_changes, brief=brief),
         "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
         "checks": [f"{name}: {text}" for name, text in evidence.checks.items()],
-        "excused": _describe_unserved(evidence.unserved),
+        "unserved": _describe_unserved(evidence.unserved),
         "recovery": [evidence.recovery] if evidence.recovery else [],
     }
     return _clean_rows(rows) | describe_caveats(evidence)
@@ -234,8 +234,7 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
 def _describe_unserved(counts: Mapping[str, int]) -> list[str]:
     if not counts:
         return []
-    reasons = ", ".join(f"{count:,} {reason}" for reason, count in counts.items())
-    return [f"unserved requests: {reasons}"]
+    return [", ".join(f"{count:,} {reason}" for reason, count in counts.items())]
 
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:

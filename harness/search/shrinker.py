@@ -34,6 +34,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import LEADING_ROLES, is_disturbing, nemesis_events
 from weaklink.harness.analysis.file_kinds import generalize_path
+from weaklink.harness.analysis.ledger import find_workload_start
 from weaklink.harness.base.durations import (
     MS,
     SECOND,
@@ -160,6 +161,9 @@ def make_failing_run(
     `result` is the result of the failed check, if any. `stop_time` is the time at which an
     invariant violation stopped the run, if one did.
     """
+    origin = find_workload_start(history)
+    if origin:  # The times in a plan count from the end of the baseline.
+        history = History([replace(op, time=max(0, op.time - origin)) for op in history.ops])
     fault_count = len(extract_applied_faults(plan, history))
     if result is None:
         return FailingRun(plan, history, fault_count, stop_time)
@@ -168,6 +172,8 @@ def make_failing_run(
             stop_time = result.log_excerpts[0].time
         elif stop_time is None:
             stop_time = find_crash_time(result.findings)
+        if stop_time is not None:
+            stop_time = max(0, stop_time - origin)
         return FailingRun(plan, history, fault_count, stop_time)
 
     anomaly = result.anomalies[0]

@@ -10,9 +10,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.analysis.fault_intervals import nemesis_events
+from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import HOUR, MS, US, Nanos
 from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import is_served
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
@@ -182,8 +182,8 @@ def find_stuck_time(finding: Finding, history: History) -> Nanos | None:
     The finding's own time is when the wait began, and a correct system looks the same then.
     """
     if finding.code in _PERMANENT_OUTAGES:
-        unserved = (call for call in reversed(history.calls) if not is_served(call.last_op))
-        return next((call.invoke.time for call in unserved), history.end_time)
+        unserved = (request for request in get_ledger(history).requests if not request.is_served)
+        return max((request.start for request in unserved), default=history.end_time)
     match finding.details:
         case {"time_ns": int(start), "duration_ns": int(duration), "limit_ns": int(limit)}:
             if finding.code in (FindingCode.CLUSTER_STALLED, FindingCode.MEMBER_NOT_BACK):

@@ -77,6 +77,11 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         if options.settings:
             raise_errors(self._find_assigned_settings())
 
+    @property
+    def declares_refusals(self) -> bool:
+        """Whether runs need no baseline. The built-in clients classify their servers' errors."""
+        return True
+
     @abstractmethod
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str

@@ -35,6 +35,7 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
@@ -257,7 +258,7 @@ class ConfigUpdateGenerator:
         self._key = key
         self._numbers = count(1)
 
-    def __call__(self, ctx: gen.Context) -> Op:
+    def __call__(self, ctx: gen.Context | None = None) -> Op:
         """Return an operation that writes the configuration's next version number."""
         return invoke("configure", next(self._numbers), key=self._key)
 
@@ -299,6 +300,12 @@ def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> W
         for thread, generator in enumerate(generators)
     ]
     reads = [invoke("read", key=key) for key in keys]
+
+    def check_service(key: int) -> ServiceSteps:
+        writer = keys.index(key)
+        update = yield ServiceStep(generators[writer], client=writer)
+        yield ServiceStep(invoke("read", key=key), lambda parts: update.invoke.value in parts)
+
     return Workload(
         name="config",
         required_operations=REQUIRED_OPERATIONS,
@@ -308,5 +315,6 @@ def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> W
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(ConfigUpdateClient, settings),
         workload_operations=frozenset({"configure", "read"}),
+        service_sequence=ServiceSequence(check_service, lambda: keys, lease=options.session),
         min_clients=len(keys) + 1,
     )

@@ -24,6 +24,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Period, Probability
 from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
@@ -184,6 +185,10 @@ def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Rand
         f = "read" if rng.random() < read_ratio else "increment"
         return invoke(f, key=keys[int(rng.random() * len(keys))])
 
+    def check_service(key: int) -> ServiceSteps:
+        yield ServiceStep(invoke("increment", key=key))
+        yield ServiceStep(invoke("read", key=key))
+
     return Workload(
         name="counter",
         required_operations=REQUIRED_OPERATIONS,
@@ -195,6 +200,7 @@ def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Rand
             CounterRecipeClient, CounterRecipeSettings(timeout, 0, timeout + 60 * SECOND)
         ),
         workload_operations=frozenset({"increment", "read"}),
+        service_sequence=ServiceSequence(check_service, lambda: keys),
     )
 
 

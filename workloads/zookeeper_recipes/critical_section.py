@@ -33,6 +33,8 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
+from weaklink.harness.client.served import classify_outcome
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
@@ -400,6 +402,7 @@ class LockOpGenerator:
         # The operations that remain in each process's current cycle.
         self._remaining_ops: dict[Any, list[str]] = {}
         self._key_by_process: dict[Any, Any] = {}  # The lock that each process holds or awaits.
+        self._maybe_held: set[Any] = set()  # The locks that may have been left behind.
         self.acquired_count = 0
 
     def __call__(self, ctx: gen.Context) -> Op | None:
@@ -439,6 +442,8 @@ class LockOpGenerator:
         process = event.process
         if event.type == INVOKE or not isinstance(process, int):
             return
+        if event.type == INFO or (event.f == self.release_f and classify_outcome(event).is_failure):
+            self._maybe_held.add(event.key)
         if event.type == INFO:
             self._remaining_ops.pop(process, None)
         elif event.f == self.acquire_f:
@@ -471,6 +476,39 @@ class LockOpGenerator:
             if self._remaining_ops.pop(process, None):
                 return invoke(self.release_f, process=process, key=self._key_by_process[process])
         return None
+
+    def make_service_sequence(
+        self, lease: Nanos | None, *, has_holder_faults: bool = False
+    ) -> ServiceSequence:
+        """Return the sequence that acquires a lock, works under it, and releases it.
+
+        Args:
+            lease: For how long a vanished client keeps the lock, in nanoseconds, or None if the
+                lock is not known to expire.
+            has_holder_faults: Whether holders pause or crash at random while they work. That work
+                has no known answer, and is left out.
+        """
+        critical_ops = () if has_holder_faults else dict.fromkeys(self._critical_ops)
+
+        def check_service(key: Any) -> ServiceSteps:
+            doubt = ""
+            if lease is None and key in self._maybe_held:
+                doubt = "a client whose request failed may hold the lock forever"
+            acquire = yield ServiceStep(invoke(self.acquire_f, key=key), may_be_rejected=doubt)
+            holder = acquire.invoke.process
+            release = invoke(self.release_f, key=key)
+            for f in critical_ops:
+                value = next(self._values) if f == "write" else None
+                yield ServiceStep(invoke(f, value, key=key), client=holder, cleanup=release)
+            yield ServiceStep(release, client=holder)
+
+        releases = gen.concat(self.next_final_release, gen.synchronize(None))
+        return ServiceSequence(
+            check_service,
+            lambda: self._keys,
+            lease=lease or 0,
+            wind_down=FeedbackGenerator(self, releases),
+        )
 
 
 class FinalLockOpGenerator:

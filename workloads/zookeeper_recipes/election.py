@@ -124,4 +124,8 @@ def election(options: ElectionOptions, *, nodes: Sequence[NodeId], rng: Random) 
             ElectionCandidate, LockHolderSettings(**holder_settings_kwargs(options))
         ),
         workload_operations=frozenset({"lead", "write", "resign"}),
+        service_sequence=election_ops.make_service_sequence(
+            options.session,
+            has_holder_faults=bool(options.pause_probability or options.crash_probability),
+        ),
     )

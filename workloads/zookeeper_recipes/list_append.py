@@ -184,4 +184,5 @@ def list_append(options: ListAppendOptions, *, nodes: Sequence[NodeId], rng: Ran
             ListAppendClient, ListAppendSettings(options.retry_timeout)
         ),
         workload_operations=frozenset({"txn"}),
+        service_sequence=txn_generator.make_service_sequence(),
     )

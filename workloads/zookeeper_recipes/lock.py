@@ -407,6 +407,10 @@ def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) ->
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(LOCK_CLIENTS[kind], settings),
         workload_operations=frozenset({"acquire", "write", "release"}),
+        service_sequence=lock_ops.make_service_sequence(
+            options.session,
+            has_holder_faults=bool(options.pause_probability or options.crash_probability),
+        ),
     )
 
 

@@ -32,6 +32,7 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.generator.base import bit_indices
@@ -255,6 +256,11 @@ def queue(options: QueueRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) 
             return invoke("put", next(values), key=key)
         return invoke("take", key=key)
 
+    def check_service(key: int) -> ServiceSteps:
+        # The final reads take the remaining items, and show whether this one is among them.
+        yield ServiceStep(lambda: invoke("put", next(values), key=key))
+        yield ServiceStep(invoke("take", key=key))
+
     drain = QueueDrainGenerator(keys)
     return Workload(
         name="queue",
@@ -265,4 +271,5 @@ def queue(options: QueueRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) 
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(QueueRecipeClient, settings),
         workload_operations=frozenset({"put", "take"}),
+        service_sequence=ServiceSequence(check_service, lambda: keys),
     )

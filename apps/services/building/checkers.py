@@ -14,7 +14,11 @@ from weaklink.apps.services.building.workload_builder import (
     get_declared_operations,
     list_properties,
 )
-from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
+from weaklink.apps.services.checkers.attempts import ClientPlacement
+from weaklink.apps.services.checkers.availability import (
+    ApplicationAvailabilityChecker,
+    LastingFaultAvailabilityChecker,
+)
 from weaklink.apps.services.checkers.evidence import (
     ApplicationEvidenceChecker,
     PythonEvidenceChecker,
@@ -23,7 +27,6 @@ from weaklink.apps.services.checkers.operation_assertions import OperationAssert
 from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
 from weaklink.apps.services.op_templates import parse_login
-from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.runner.building.checkers import CheckerBuilder, names_any_check
 from weaklink.harness.runner.building.plan_builder import CheckablePlan
@@ -33,7 +36,6 @@ class ApplicationCheckerBuilder(CheckerBuilder):
     """Adds the checks of the plan's own operations and properties."""
 
     _faults_checker_class = StepFaultsAppliedChecker
-    _availability_checker_class = ApplicationAvailabilityChecker
 
     def _build_evidence_checker(self) -> Checker:
         plan = self._plan
@@ -57,12 +59,19 @@ class ApplicationCheckerBuilder(CheckerBuilder):
 
     def _build_availability_checker(self) -> Checker:
         plan = self._plan
-        return self._prepare_availability_checker()(
-            has_lasting_faults=has_lasting_faults(plan),
-            may_end_early=plan.ops is not None and not has_custom_operations(plan),
-            has_custom_operations=has_custom_operations(plan),
-            is_python=has_user_class(plan),
-        )
+        if has_custom_operations(plan):
+            return ApplicationAvailabilityChecker(
+                recovery_time=self._recovery_time,
+                allow_late_recovery=plan.recovery_time is None,
+                placement=ClientPlacement(self._built.nodes, plan.concurrency),
+                is_python=has_user_class(plan),
+                has_lasting_faults=has_lasting_faults(plan),
+            )
+        if has_lasting_faults(plan):
+            return LastingFaultAvailabilityChecker(
+                recovery_time=self._recovery_time, allow_late_recovery=plan.recovery_time is None
+            )
+        return super()._build_availability_checker()
 
 
 def _build_assertion_checker(built: CheckablePlan, *, allows_outage: bool) -> Checker:

@@ -5,15 +5,17 @@ from __future__ import annotations
 from functools import cached_property
 
 from weaklink.apps.intercept.lasting_faults import awaits_late_recovery, has_connection_errors
-from weaklink.apps.plan_sections import has_custom_operations, tracks_steps
+from weaklink.apps.plan_sections import has_custom_operations, has_scenario, tracks_steps
+from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
 from weaklink.apps.services.properties.watch_periods import LIVE_LASTING_FAULT_WATCH
-from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.contracts.service_check import SERVICE_TIMEOUT, RecoveryRule
+from weaklink.harness.generator.recovery import RecoveryObserver
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.generators import SERVICE_TIMEOUT, GeneratorBuilder
+from weaklink.harness.runner.building.generators import GeneratorBuilder
 
 
 class ApplicationGeneratorBuilder(GeneratorBuilder):
@@ -27,19 +29,22 @@ class ApplicationGeneratorBuilder(GeneratorBuilder):
             return SERVICE_TIMEOUT + SIMULATED_MAX_DELAY
         return LIVE_LASTING_FAULT_WATCH
 
-    def _create_watcher(self, depth: SampleDepth) -> RecoveryWatcher:
-        if not has_custom_operations(self._plan):
-            return super()._create_watcher(depth)
-        sample = _choose_sample(self._plan)
-        return CustomOperationWatcher(self._placement, self._recovery_limit, depth, sample=sample)
+    def _choose_rule(self) -> RecoveryRule:
+        if has_custom_operations(self._plan) or has_scenario(self._plan):
+            return RecoveryRule.NONE
+        return super()._choose_rule()
 
-    def _awaits_startup(self) -> bool:
-        # A step may precede the first response.
-        return super()._awaits_startup() and not tracks_steps(self._plan)
-
-    def _outlasts_failures(self) -> bool:
+    def _choose_observer(self) -> RecoveryObserver | None:
+        plan = self._plan
         # Without a fault, nothing excuses the errors of custom operations.
-        return super()._outlasts_failures() and not has_custom_operations(self._plan)
+        if not (has_custom_operations(plan) and plan.nemesis):
+            return super()._choose_observer()
+        placement = ClientPlacement(self._built.nodes, plan.concurrency)
+        return CustomOperationWatcher(placement, self._recovery_limit, _choose_sample(plan))
+
+    def _has_startup_faults(self) -> bool:
+        # A step may precede the first response.
+        return super()._has_startup_faults() or tracks_steps(self._plan)
 
     def _is_read(self, op: Op) -> bool:
         if has_custom_operations(self._plan):

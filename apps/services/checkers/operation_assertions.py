@@ -11,19 +11,19 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
 
+from weaklink.apps.services.checkers.attempts import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_remedies import suggest_remedy
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
-from weaklink.checker.run.attempts import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_windows import (
     LIVE_TIMEOUT_SHARE,
     FaultWindows,
     find_node_outages,
-    was_served,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.client.served import classify_outcome
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
@@ -294,7 +294,7 @@ def find_unclassified_dependency(history: History, violation: FindingCode | None
 def _find_startup_errors(calls: Sequence[Call]) -> set[int]:
     """Return the invocation indexes of the calls that precede the first that their node served."""
     first_served = dict[str, Call]()
-    for call in filter(was_served, calls):
+    for call in filter(_was_served, calls):
         first_served.setdefault(call.served_by, call)
     return {
         call.invoke.index
@@ -316,7 +316,7 @@ def _is_stall(timeout: Call, calls: Sequence[Call]) -> bool:
     start = timeout.invoke.time + margin
     end = timeout.end_time - margin
     return not any(
-        start <= call.invoke.time and call.end_time <= end and was_served(call) for call in calls
+        start <= call.invoke.time and call.end_time <= end and _was_served(call) for call in calls
     )
 
 
@@ -332,7 +332,7 @@ def _persists_for_a_value(errors: Sequence[Call], calls: Sequence[Call]) -> bool
             key = call.invoke.f, name, repr(value)
             if call.invoke.index in indexes:
                 streaks.setdefault(key, []).append(call)
-            elif was_served(call):
+            elif _was_served(call):
                 streaks.pop(key, None)
     return any(
         streak[0].end_time <= streak[-1].invoke.time
@@ -363,3 +363,7 @@ def _explain_assertions(failed: Sequence[Call]) -> Violation:
     rule = ConsistencyRule(FindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
     message = f"{detail} (assertions failed in {pluralize(len(failed), 'operation')})"
     return Violation(rule, message, first, fields={"operation": name})
+
+
+def _was_served(call: Call) -> bool:
+    return classify_outcome(call.last_op).is_served

@@ -1,6 +1,6 @@
 """Find the errors and rejections of custom operations that began with a fault, and did not stop.
 
-The semantics are under "Recovery after faults" in docs/reference/checkers.md.
+The semantics are in apps/docs/reference/recovery.md.
 """
 
 from __future__ import annotations
@@ -13,22 +13,21 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from weaklink.checker.base.intervals import merge_intervals
-from weaklink.checker.run.attempts import MIN_SAMPLE, Attempt, ClientPlacement
-from weaklink.checker.run.disruptions import ALL, ANY, OutcomeStandard
-from weaklink.checker.run.recovery import (
+from weaklink.apps.services.checkers.attempts import MIN_SAMPLE, Attempt, ClientPlacement
+from weaklink.apps.services.checkers.disruptions import ALL, ANY, OutcomeStandard
+from weaklink.apps.services.checkers.recovery_analysis import (
     RECENT_REQUESTS,
     Disruption,
     RecoveryAnalysis,
     RecoveryWatcher,
     RequestGroup,
-    SampleDepth,
     count_served,
     estimate_usual_share,
     is_unserved,
     sent_since,
 )
-from weaklink.checker.run.value_references import ValueReference
+from weaklink.apps.services.checkers.value_references import ValueReference
+from weaklink.checker.base.intervals import merge_intervals
 from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, nemesis_events
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_access_denied
@@ -51,7 +50,7 @@ class Symptom(Enum):
 
 
 class OperationSample(IntEnum):
-    """What clients observe of custom operations, in addition to `SampleDepth.NODES`."""
+    """What clients observe of custom operations, besides a served request at each node."""
 
     SUSPECTS = auto()  # A full sample of each custom operation that has had a new error.
     FULL = auto()  # A full sample of every custom operation.
@@ -183,21 +182,19 @@ class CustomOperationAnalysis(RecoveryAnalysis):
 
 
 class CustomOperationWatcher(RecoveryWatcher):
-    """Also keeps the clients going until `sample` is complete, unless `depth` is the lowest."""
+    """Also keeps the clients going until `sample` is complete."""
 
-    def __init__(
-        self, placement: ClientPlacement, limit: Nanos, depth: SampleDepth, sample: OperationSample
-    ) -> None:
-        super().__init__(placement, limit, depth)
+    def __init__(self, placement: ClientPlacement, limit: Nanos, sample: OperationSample) -> None:
+        super().__init__(placement, limit)
         self._sample = sample
 
     def _is_undecided(self, now: Nanos) -> bool:
         analysis = CustomOperationAnalysis(
             self._calls, History(self._nemesis_ops), self._placement, self._limit
         )
-        if analysis.needs_requests(self._depth):
+        if analysis.needs_requests():
             return True
-        return self._depth is SampleDepth.NODES and analysis.needs_samples(now, self._sample)
+        return analysis.needs_samples(now, self._sample)
 
 
 def _find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:

@@ -91,6 +91,7 @@ class LiveCluster(ABC):
     # How long final states that differ must stay unchanged. Their logs show whether they only lag.
     _quiet_period_s = 1.0
     _awaited_states: Mapping[NodeId, NodeState] = {}  # What `await_replicas` last saw.
+    _captured_states: dict[NodeId, NodeState] | None = None
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
         self._config = config
@@ -231,7 +232,21 @@ class LiveCluster(ABC):
                     states[node] = await self.fetch_node_state(node)
         return states
 
+    async def check_health(self) -> dict[NodeId, str]:
+        """Return why each running node that fails its health check does so."""
+        return {}
+
+    async def capture_final_states(self) -> None:
+        """Take the states that `collect_final_states` returns, although the run continues."""
+        self._captured_states = await self._read_settled_states()
+
     async def collect_final_states(self) -> dict[NodeId, NodeState]:
+        """Return the states that the checkers compare, after the last operation of the run."""
+        if self._captured_states is None:
+            return await self._read_settled_states()
+        return self._captured_states
+
+    async def _read_settled_states(self) -> dict[NodeId, NodeState]:
         """Return the state of each running node at the end of the run.
 
         Paused nodes are resumed first. Replicas whose states differ are queried again for as long

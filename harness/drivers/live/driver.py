@@ -19,11 +19,15 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
+    HEALTH_CHECKED,
     NODE_LOST,
     REPLICAS_BEHIND,
+    REPLICAS_COMPARED,
     REPLICAS_SETTLED,
     AwaitReplicasCommand,
+    CheckHealthCommand,
     ClockSpan,
+    CompareReplicasCommand,
     DriverCommand,
     DriverConfig,
     DriverResult,
@@ -274,6 +278,10 @@ class LiveRun:
             self._spawn_injection(self._await_replicas())
         elif isinstance(command, DumpStacksCommand):
             self._cluster.hung_nodes.update(command.nodes)
+        elif isinstance(command, CompareReplicasCommand):
+            self._spawn_injection(self._compare_replicas())
+        elif isinstance(command, CheckHealthCommand):
+            self._spawn_injection(self._check_health())
         else:
             self._finished.set_result(None)
 
@@ -295,6 +303,15 @@ class LiveRun:
         have_settled = await self._cluster.await_replicas()
         answer = REPLICAS_SETTLED if have_settled else REPLICAS_BEHIND
         self._on_observation(observation("state", answer))
+
+    async def _compare_replicas(self) -> None:
+        await self._cluster.wait_until_stable()
+        await self._cluster.capture_final_states()
+        self._on_observation(observation("state", REPLICAS_COMPARED))
+
+    async def _check_health(self) -> None:
+        problems = await self._cluster.check_health()
+        self._on_observation(observation("state", HEALTH_CHECKED, observed=problems))
 
     async def _submit(self, op: Op) -> None:
         await self._cluster.file_watcher.wait_until_held(op)

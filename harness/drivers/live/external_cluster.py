@@ -386,6 +386,19 @@ class ExternalCluster(LiveCluster):
         event = f"was not ready within {timeout_s:g} s of its restart"
         raise await member.make_error(ErrorCode.NODE_START_TIMEOUT, event)
 
+    async def check_health(self) -> dict[NodeId, str]:
+        """Return why each running node that fails its health check does so.
+
+        The `node-crashes` check reports the nodes that have exited.
+        """
+        running = [member for member in self._nodes.values() if member.is_active()]
+        problems = await asyncio.gather(*map(self._probe.find_health_problem, running))
+        return {
+            member.name: problem
+            for member, problem in zip(running, problems, strict=True)
+            if problem
+        }
+
     def restarts_on_exit(self, node: NodeId) -> bool:
         """Return whether the plan has a node restarted automatically when it exits."""
         return bool(self.system.service_of(node).node_settings.restart_on_exit)

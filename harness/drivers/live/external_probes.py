@@ -129,6 +129,16 @@ class ReadinessProbe:
             await asyncio.sleep(READY_INTERVAL_S)
         return True
 
+    async def find_health_problem(self, member: ClusterMember) -> str:
+        """Run a node's health check once, and return why it failed, or "" if it passed."""
+
+        async def is_healthy() -> bool:
+            _check_health(member)
+            return await check_ready(self._system, self._network.addresses[member.name])
+
+        settings = self._system.service_of(member.name).node_settings
+        return await _failure_reason(is_healthy(), settings.ready_timeout_s)
+
     async def _wait_until(
         self,
         member: ClusterMember,

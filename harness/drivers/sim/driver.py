@@ -19,6 +19,8 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
+    REPLICAS_COMPARED,
+    CompareReplicasCommand,
     DriverCommand,
     DriverConfig,
     DriverResult,
@@ -347,7 +349,9 @@ class SimRun:
             elif kind is InjectCommand:
                 self._read_counters(self.time())
                 self._nemesis.submit(command.op)
-            elif kind is StopCommand:
+            elif kind is CompareReplicasCommand:
+                sim.schedule(sim.now + self._options.cooldown, self._await_members, self.time())
+            elif kind is StopCommand and not self._final_dumps:
                 self._is_workload_running = False
                 self._wake_id += 1
                 sim.schedule(sim.now + self._options.cooldown, self._await_members, self.time())
@@ -383,6 +387,8 @@ class SimRun:
         self._final_dumps = self.cluster.node_states()
         if retries and find_diverged_nodes(self._final_dumps):
             self._sim.schedule(self._sim.now + _DUMP_RETRY_DELAY, self._finish, retries - 1)
+        elif self._is_workload_running:
+            self._report_observation(observation("state", REPLICAS_COMPARED))
         else:
             self._commands.append(None)
 

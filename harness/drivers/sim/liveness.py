@@ -11,18 +11,17 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.client.served import classify_operation, is_served, was_sent
+from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.fault_tolerance import ClusterHealth, LivenessRule
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.nemesis import ADD_NODE, CLIENTS, REMOVE_NODE, DropLinks
+from weaklink.harness.contracts.service_check import MIN_FAILURES
 from weaklink.harness.drivers.sim.cluster import SimNetwork
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
-
-MIN_FAILED_ATTEMPTS = 3  # Two failures that are far apart may have nothing to do with each other.
 
 
 class _Stall(Struct):
@@ -99,7 +98,7 @@ class LivenessMonitor:
         self._nodes = nodes
         self._stable_since: Nanos = 0
         self._delay: Nanos = 0  # The longest delay since the last fault action.
-        self._pending: dict[ProcessId, tuple[Nanos, NodeId]] = {}
+        self._pending: dict[ProcessId, tuple[Nanos, NodeId, bool]] = {}
         self._stalls: dict[str, _Stall] = {}
         self._removed: set[NodeId] = set()
         self._findings: dict[FindingCode, Finding] = {}
@@ -124,14 +123,15 @@ class LivenessMonitor:
         """Note that a client whose default node is `home` has started an operation."""
         if op.f in (REMOVE_NODE, ADD_NODE):
             self.on_admin_request(op, now)
-        self._pending[op.process] = (now, op.node or home)
+        self._pending[op.process] = (now, op.node or home, bool(op.node))
 
     def on_completion(self, op: Op) -> None:
         """End or extend the stall of the operation's type."""
-        invoked_at, node = self._pending.pop(op.process)
-        if not self._watches_operations or not was_sent(op):
+        invoked_at, node, is_pinned = self._pending.pop(op.process)
+        outcome = classify_outcome(op)
+        if not self._watches_operations or outcome is Outcome.NOT_SENT:
             return
-        if is_served(op):
+        if not outcome.is_failure:
             self._stalls.pop(classify_operation(op), None)
             return
         if invoked_at < self._stable_since:
@@ -141,6 +141,24 @@ class LivenessMonitor:
             self._stalls.clear()
         elif node in core:
             self._extend_stall(classify_operation(op), invoked_at, core)
+            if op.code == "timeout" and not is_pinned:
+                self._check_timeout(op, invoked_at, core)
+
+    def _check_timeout(self, op: Op, invoked_at: Nanos, core: Collection[NodeId]) -> None:
+        """Report a request that got no answer, despite all retries, from a long-healed cluster."""
+        health = self._read_health()
+        quiet = invoked_at - self._stable_since
+        if (
+            health
+            and self._is_healed(health)
+            and not self._removed
+            and quiet > self._rule.time_limit
+        ):
+            message = (
+                f"a {classify_operation(op)} from {format_duration(invoked_at)} timed out, after "
+                f"{format_duration(quiet)} without faults"
+            )
+            self._report(FindingCode.REQUEST_HUNG, message, invoked_at, 0, core)
 
     def _read_health(self) -> ClusterHealth | None:
         return None if self._delay > self._rule.max_delay else self._inspector.read_health()
@@ -161,7 +179,7 @@ class LivenessMonitor:
     def _extend_stall(self, f: str, invoked_at: Nanos, core: Collection[NodeId]) -> None:
         stall = self._stalls.setdefault(f, _Stall(invoked_at))
         stall.attempts += 1
-        if stall.attempts < MIN_FAILED_ATTEMPTS:
+        if stall.attempts < MIN_FAILURES:
             return
         duration = invoked_at - stall.start
         if duration <= self._longest_stall:

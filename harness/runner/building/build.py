@@ -143,7 +143,8 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
     # 2. The generator schedules the operations and faults. An online checker can stop it early.
     online_checker = build_online_checker(built)
-    generator = assembler.generator_builder(built, online_checker).build()
+    generator_builder = assembler.generator_builder(built, online_checker)
+    generator = generator_builder.build()
 
     # 3. The checkers give the verdicts on the history.
     checkers = assembler.checker_builder(built, reports_state=built.system.reports_state).build()
@@ -157,7 +158,9 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         online_checker,
         log_rules=_log_rules_by_node(built.plan, built.system),
         exports=built.workload.exports,
-        health_check=assembler.build_health_check(built, checkers),
+        health_check=None
+        if generator_builder.has_baseline
+        else assembler.build_health_check(built, checkers),
         workload_rate=built.workload.rate,
         packages=packages.list_versions(),
     )

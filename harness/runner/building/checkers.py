@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 
 from weaklink.checker import REGISTRY
-from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
@@ -22,6 +20,7 @@ from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
+from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 
 class CheckerBuilder:
@@ -33,13 +32,14 @@ class CheckerBuilder:
     """
 
     _faults_checker_class = FaultsAppliedChecker
-    _availability_checker_class = AvailabilityChecker
 
     def __init__(self, built: CheckablePlan, *, reports_state: bool) -> None:
         self._built = built
         self._plan = built.plan
         self._reports_state = reports_state
         self._allows_outage = any(fault.needs.allows_outage for fault in built.faults)
+        must_recover = not (built.may_destroy_data or self._allows_outage)
+        self._recovery_time = built.plan.final_read_delay if must_recover else None
 
     def build(self) -> dict[str, Checker]:
         """Return the checkers by name, in the order in which they are reported."""
@@ -101,30 +101,22 @@ class CheckerBuilder:
         return checkers
 
     def _build_availability_checker(self) -> Checker:
-        return self._prepare_availability_checker()(may_end_early=self._plan.ops is not None)
-
-    def _prepare_availability_checker(self) -> partial[AvailabilityChecker]:
-        """Return the constructor, with the arguments that do not depend on the workload."""
         plan = self._plan
-        must_recover = not (self._built.may_destroy_data or self._allows_outage)
-        return partial(
-            self._availability_checker_class,
-            recovery_time=plan.final_read_delay if must_recover else None,
-            placement=ClientPlacement(self._built.nodes, plan.concurrency),
+        workload = self._built.workload
+        is_composed = workload.wrap_client is not None and not workload.native_operations
+        return AvailabilityChecker(
+            recovery_time=self._recovery_time,
             allow_late_recovery=plan.recovery_time is None,
+            # With service times, the clients can overload a healthy system.
+            requests_may_wait=bool(plan.service_times) or is_composed,
+            clients_retry=plan.system.name in STATE_MACHINE_SYSTEMS,
         )
 
     def _build_limit_checker(self) -> Checker:
         from weaklink.checker.run.limits import LimitChecker
 
         plan = self._plan
-        return LimitChecker(
-            plan.limits,
-            plan.time_limit,
-            plan.listed_op_count,
-            ClientPlacement(self._built.nodes, plan.concurrency),
-            self._availability_checker_class.analysis_class,
-        )
+        return LimitChecker(plan.limits, plan.time_limit, plan.listed_op_count)
 
     def _add_named_checkers(self, checkers: dict[str, Checker], names: Sequence[str]) -> None:
         for name in names:

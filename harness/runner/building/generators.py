@@ -5,42 +5,69 @@ from __future__ import annotations
 from itertools import chain, count
 from typing import Any
 
-from weaklink.checker.run.attempts import ClientPlacement
-from weaklink.checker.run.availability import MIN_RECOVERY_TIME
-from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
+from msgspec import json
+
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import classify_operation, is_local, is_served
+from weaklink.harness.client.served import Outcome, classify_outcome
 from weaklink.harness.contracts.checker import OnlineChecker
-from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.driver import (
+    REPLICAS_BEHIND,
+    REPLICAS_COMPARED,
+    REPLICAS_SETTLED,
+    AwaitReplicasCommand,
+    CompareReplicasCommand,
+    DumpStacksCommand,
+    select_driver,
+)
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.service_check import (
+    MIN_RECOVERY_TIME,
+    SERVICE_REPORT_F,
+    SERVICE_TIMEOUT,
+    STAGE_F,
+    RecoveryRule,
+    RunStage,
+    ServiceReport,
+)
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.generator.recovery import extensible_time_limit
-from weaklink.harness.generator.replicas import AfterCatchUp
+from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
+from weaklink.harness.generator.script import (
+    EventTap,
+    Script,
+    ScriptRunner,
+    record_event,
+    tell_driver,
+)
 from weaklink.harness.generator.work_limits import until_event_limit, until_outage
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.package import compose_packages
+from weaklink.workloads.service_check import ServiceCheck, ServiceCheckSettings, await_health
+from weaklink.workloads.watcher import WorkloadWatcher
 
-# How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
-SERVICE_TIMEOUT = 30 * SECOND
+LIVE_ROUNDS = 10
+SIMULATED_ROUNDS = 2
+# The service check sends a program its requests at the plan's rate, within these bounds.
+MIN_CHECK_INTERVAL = 10 * MS
+MAX_CHECK_INTERVAL = 100 * MS
 
 
 class GeneratorBuilder:
     """Builds the generator that schedules all operations and faults of a run.
 
-    Clients and faults run until the time limit. Then all faults are healed, and the final reads
-    follow after the recovery time. If the `online` checker finds a violation, the run ends without
-    final reads. After the faults, clients continue until the system has recovered, unless the plan
-    lists the operations of simulated state machines. Without faults, the clients of real processes
-    continue only if their last requests failed.
+    The stages are the baseline of the user's programs, the workload with its faults until the time
+    limit, the healing, the service check, and the final reads after the recovery time. The part of
+    the service check that overwrites the workload's data comes last. A plan that lists its
+    operations has no baseline and no service check.
 
-    With `max_events`, reaching that limit counts as reaching the time limit, and the final reads
-    are abandoned if the system serves none of them.
+    If the `online` checker finds a violation, the run ends after the healing. With `max_events`,
+    reaching that limit counts as reaching the time limit.
     """
 
     def __init__(self, built: BuiltPlan, online: OnlineChecker | None) -> None:
@@ -48,79 +75,197 @@ class GeneratorBuilder:
         self._built = built
         self._plan = plan
         self._online = online
-        self._placement = ClientPlacement(built.nodes, plan.concurrency)
         self._max_events = get_max_events(plan, built.system)
         self._recovery_limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
         self._runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
+        self._timeout = self._choose_recovery_timeout()
+        self._runner = ScriptRunner()
+        self._silent_nodes: set[NodeId] = set()  # Those that did not answer their last final read.
+
+        groups = (thread // built.workload.pipeline for thread in range(plan.concurrency))
+        homes = tuple(built.nodes[group % len(built.nodes)] for group in groups)
+        self._report = ServiceReport(self._choose_rule(), homes, tuple(map(str, plan.refusals)))
+        self._watcher = WorkloadWatcher(self._report, built.operation_names)
+
+    @property
+    def has_baseline(self) -> bool:
+        """Whether the run measures how the nodes serve, before it starts the workload."""
+        has_sequence = self._report.rule is RecoveryRule.SEQUENCE
+        return has_sequence and self._is_users_program() and not self._has_startup_faults()
 
     def build(self) -> gen.Generator:
         """Return the generator of the whole run."""
+        ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
+        check = self._create_service_check()
+        ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
+        run = gen.concat(self._build_main_phase(ops), gen.synchronize(ending))
+        if not (check and self.has_baseline):
+            return run
+        baseline = self._runner.run(self._run_baseline(check))
+        return AfterBaseline(baseline, lambda: self._report.baseline_failure is None, run)
+
+    def _build_main_phase(self, ops: gen.Generator) -> gen.Generator:
+        """Return the workload and the faults, followed by the healing."""
         plan = self._plan
         faults = compose_packages(self._built.faults)
-        timeout = self._choose_recovery_timeout()
-        ops, final_reads = _client_generators(plan, self._built.workload, timeout)
-
-        if plan.nemesis and (self._runs_processes or plan.ops is None):
-            limited = gen.time_limit(plan.time_limit, faults.generator)
-            # The faults may end early.
-            full_length = gen.concat(limited, gen.until(plan.time_limit))
-            nemesis = gen.concat(self._limit_main_phase(full_length), faults.final_generator)
-            # Simulated runs must stay short, and their final reads examine the nodes and keys.
-            is_brief = not self._runs_processes and final_reads is not None
-            main = gen.until_recovered(
-                self._stop_on_alarm(ops),
-                nemesis,
-                timeout,
-                self._create_watcher(SampleDepth.OPERATIONS if is_brief else SampleDepth.NODES),
-                is_served=lambda op: is_served(op) and not is_local(op),
-                startup_timeout=SERVICE_TIMEOUT if self._awaits_startup() else 0,
-            )
-            healing = []
-        elif self._outlasts_failures():
-            extensible = extensible_time_limit(
-                plan.time_limit,
-                self._recovery_limit + MIN_RECOVERY_TIME,
-                gen.clients(ops),
-                classify=lambda op: (classify_operation(op), self._placement.find_node(op)),
-                is_served=is_served,
-            )
-            main = self._limit_main_phase(extensible)
-            healing = [gen.clients(gen.synchronize(None))]
-        else:
+        observer = self._choose_observer()
+        if observer is None:
             both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
-            main = self._limit_main_phase(gen.time_limit(plan.time_limit, both))
+            main = self._pin_clients(self._limit_main_phase(gen.time_limit(plan.time_limit, both)))
             # Wait only for the clients: a pending fault may need another one to heal first.
-            healing = [gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)]
+            return gen.concat(
+                main, gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)
+            )
 
-        if plan.pinned_clients:
-            main = self._pin_clients(main)
-        return gen.concat(main, *healing, self._build_final_phase(final_reads))
+        startup_timeout = None
+        if self.has_baseline:
+            startup_timeout = 0
+        elif plan.nemesis and self._awaits_startup():
+            startup_timeout = SERVICE_TIMEOUT
+        limited = gen.time_limit(plan.time_limit, faults.generator)
+        full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
+        main = gen.until_recovered(
+            self._stop_on_alarm(ops),
+            gen.concat(self._limit_main_phase(full_length), faults.final_generator),
+            self._timeout,
+            observer,
+            startup_timeout=startup_timeout,
+            ends_with_ops=not plan.nemesis,
+        )
+        return self._pin_clients(main)
+
+    def _run_baseline(self, check: ServiceCheck) -> Script[None]:
+        yield self._mark(RunStage.BASELINE)
+        yield from check.run_baseline()
+        if self._report.baseline_failure:
+            yield tell_driver(DumpStacksCommand(self._report.baseline_failure.nodes))
+            yield self._record_report()
+        else:
+            yield self._mark(RunStage.WORKLOAD)
+
+    def _run_ending(
+        self, check: ServiceCheck | None, final_reads: gen.Generator | None
+    ) -> Script[None]:
+        """Run everything that follows the healing."""
+        runner = self._runner
+        report = self._report
+        deadline = runner.now + self._timeout
+        exempt_nodes = self._watcher.find_exempt_nodes()
+        if check:
+            check.exempt_nodes = exempt_nodes
+            yield self._mark(RunStage.SERVICE_CHECK)
+            yield from check.await_recovery()
+        else:
+            report.failure = self._watcher.find_failure()
+
+        if final_reads is not None:
+            yield from self._run_final_reads(gen.clients(final_reads))
+        if check and check.overwrites_values and not report.failure:
+            yield from runner.ask_driver(CompareReplicasCommand(), REPLICAS_COMPARED)
+            yield self._mark(RunStage.SERVICE_CHECK)
+            yield from check.write_used_keys()
+
+        # A node's health check may depend on a peer that is exempt.
+        has_health_checks = self._runs_processes and self._is_users_program() and not exempt_nodes
+        if report.rule is not RecoveryRule.NONE and has_health_checks and not report.failure:
+            report.failure = yield from await_health(runner, deadline)
+        failing = self._silent_nodes.union(report.failure.nodes if report.failure else ())
+        if failing - exempt_nodes:
+            yield tell_driver(DumpStacksCommand(tuple(sorted(failing - exempt_nodes))))
+        if report.rule is not RecoveryRule.NONE or report.declared_refusals:
+            yield self._record_report()
+
+    def _run_final_reads(self, reads: gen.Generator) -> Script[None]:
+        if self._report.failure:  # The system has had its time.
+            reads = until_outage(MIN_RECOVERY_TIME, reads)
+        elif self._max_events:
+            reads = until_outage(SERVICE_TIMEOUT, reads)
+        yield gen.sleep(self._plan.final_read_delay)
+        if self._can_await_replicas():
+            answer = yield from self._runner.ask_driver(
+                AwaitReplicasCommand(), REPLICAS_SETTLED, REPLICAS_BEHIND
+            )
+            if answer.value == REPLICAS_BEHIND:
+                return  # That replica's answers would look like lost writes. The run is unknown.
+            reads = reads.update(self._runner.context, answer) if reads.wants_events else reads
+        if self._report.rule is not RecoveryRule.NONE:
+            yield self._mark(RunStage.FINAL_READS)
+        yield EventTap(reads, self._track_silent_nodes)
+
+    def _track_silent_nodes(self, event: Op) -> None:
+        if not (event.is_client and event.node) or event.type == INVOKE:
+            return
+        if classify_outcome(event) is Outcome.NO_ANSWER:
+            self._silent_nodes.add(event.node)
+        else:
+            self._silent_nodes.discard(event.node)
+
+    def _mark(self, stage: RunStage) -> gen.Generator:
+        return record_event(STAGE_F, stage.value)
+
+    def _record_report(self) -> gen.Generator:
+        return record_event(SERVICE_REPORT_F, json.decode(json.encode(self._report)))
+
+    def _create_service_check(self) -> ServiceCheck | None:
+        built = self._built
+        sequence = built.workload.service_sequence
+        if sequence is None or self._report.rule is not RecoveryRule.SEQUENCE:
+            return None
+        # Elsewhere, a request that names its node may have a weaker guarantee than the others.
+        can_name_nodes = (
+            isinstance(built.system, ExternalSystem) and built.system.capabilities.reads_anywhere
+        )
+        interval = 0
+        if self._is_users_program():  # It may limit the rate of requests.
+            interval = round(SECOND / self._plan.resolve_rate(built.workload.rate))
+            interval = min(max(interval, MIN_CHECK_INTERVAL), MAX_CHECK_INTERVAL)
+        settings = ServiceCheckSettings(
+            nodes=[node for node in built.nodes if can_name_nodes or node in self._report.homes],
+            rounds=LIVE_ROUNDS if self._runs_processes else SIMULATED_ROUNDS,
+            interval=interval,
+            timeout=self._timeout,
+        )
+        return ServiceCheck(self._runner, sequence, settings, self._report)
+
+    def _is_users_program(self) -> bool:
+        """Return whether the nodes are programs whose refusals Weaklink does not know."""
+        return not self._built.system.declares_refusals
+
+    def _choose_rule(self) -> RecoveryRule:
+        """Return how the run shows that the system has recovered."""
+        if self._plan.ops is not None:
+            return RecoveryRule.NONE
+        if self._built.workload.service_sequence is None:
+            return RecoveryRule.REPETITION
+        return RecoveryRule.SEQUENCE
 
     def _choose_recovery_timeout(self) -> Nanos:
-        """Return how long the clients continue if the system does not recover."""
+        """Return how long the clients continue if the system does not recover.
+
+        The wait exceeds the limit, so that the report can tell a late recovery from none.
+        """
         if self._plan.recovery_time is None:
             return SERVICE_TIMEOUT
         return self._recovery_limit + 2 * MIN_RECOVERY_TIME
 
-    def _create_watcher(self, depth: SampleDepth) -> RecoveryWatcher:
-        """Return the watcher that decides when the clients have seen a recovery."""
-        return RecoveryWatcher(self._placement, self._recovery_limit, depth)
+    def _choose_observer(self) -> RecoveryObserver | None:
+        """Return what decides when the workload ends, or None if it ends before the healing."""
+        return None if self._report.rule is RecoveryRule.NONE else self._watcher
+
+    def _has_startup_faults(self) -> bool:
+        """Return whether faults must not wait for the system to serve, as between listed ops."""
+        return self._plan.ops is not None
 
     def _awaits_startup(self) -> bool:
-        """Return whether the faults wait until the system has served a request."""
-        if self._plan.ops is not None:
-            # Listed operations have fixed times, so the faults between them must keep theirs.
-            return False
+        """Return whether the faults of a run without a baseline wait for a served request."""
         # A fault during the first election would make it look like an outage that the fault caused.
-        return self._runs_processes or bool(self._plan.limits)
-
-    def _outlasts_failures(self) -> bool:
-        """Return whether a run without faults continues while its last requests fail."""
-        return self._runs_processes and self._plan.ops is None
+        return not self._has_startup_faults() and (self._runs_processes or bool(self._plan.limits))
 
     def _pin_clients(self, main: gen.Generator) -> gen.Generator:
         """Make the last clients of `main` the plan's pinned readers and writers."""
         plan = self._plan
+        if not plan.pinned_clients:
+            return main
         first_writer = plan.concurrency - plan.pinned_clients.writers
         first_reader = first_writer - plan.pinned_clients.readers
         readers = range(first_reader, first_writer)
@@ -130,17 +275,6 @@ class GeneratorBuilder:
     def _is_read(self, op: Op) -> bool:
         """Return whether an operation is one for a pinned reader."""
         return is_read(op)
-
-    def _build_final_phase(self, final_reads: gen.Generator | None) -> gen.Generator:
-        if final_reads is None:
-            return gen.phases()
-        if self._max_events:
-            final_reads = until_outage(SERVICE_TIMEOUT, is_served, final_reads)
-        final_reads = gen.clients(final_reads)
-        if self._can_await_replicas():
-            final_reads = AfterCatchUp(final_reads)
-        stages = [gen.sleep(self._plan.final_read_delay), final_reads]
-        return gen.phases(*map(self._stop_on_alarm, stages))
 
     def _can_await_replicas(self) -> bool:
         """Return whether the run is a live one of several programs that report their data."""

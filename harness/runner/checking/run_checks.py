@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from weaklink.checker.run import node_reports
+from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
@@ -33,6 +35,13 @@ def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:
     """
     checkers = _select_checkers(run)
     check_results = _driver_check_results(run.driver_result, run.test.capabilities)
+    if get_ledger(run.history).report.baseline_failure:  # There was no workload, and no fault.
+        checkers = node_reports.add_node_report_checkers(
+            {"availability": AvailabilityChecker()},
+            run.history,
+            has_patterns=has_forbidden_patterns(run.test),
+        )
+        return CheckSuite(checkers, run.history, time_limit=run.check_time_limit), check_results
     for name, verdict in run.plan.expect.items():
         has_run = name in checkers or name in check_results
         if not has_run and verdict != Verdict.VALID and run.is_complete:

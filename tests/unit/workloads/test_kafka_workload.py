@@ -13,7 +13,7 @@ from tests.support.fakes.generator_runner import run_generator
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.client.served import is_served
+from weaklink.harness.client.served import Outcome, classify_outcome
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
@@ -95,8 +95,9 @@ def test_logs_are_emulated_unless_the_client_has_every_operation() -> None:
 
 
 def test_poll_that_times_out_was_not_served() -> None:
-    assert not is_served(fail(invoke("poll", [["poll"]]), "timeout"))
-    assert is_served(fail(invoke("poll"), "timeout"))  # A blocking queue may be empty.
+    assert classify_outcome(fail(invoke("poll", [["poll"]]), "timeout")) is Outcome.NO_ANSWER
+    # A blocking queue may be empty.
+    assert classify_outcome(fail(invoke("poll"), "timeout")) is Outcome.BLOCKED
 
 
 def test_plots_label_sends_and_polls_in_words() -> None:

@@ -15,7 +15,6 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import REPLICAS_SETTLED
-from weaklink.harness.generator.replicas import AfterCatchUp
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke, observation, ok
 from weaklink.workloads.set import build_set_workload
@@ -43,7 +42,7 @@ def run_final_reads(
     final_reads = gen.clients(workload.final_generator)
     if has_dumps:
         settled = observation("state", REPLICAS_SETTLED)
-        final_reads = AfterCatchUp(final_reads).update(Mock(), settled)
+        final_reads = final_reads.update(Mock(), settled)
     run = gen.clients(gen.phases(adds, gen.sleep(SECOND), final_reads))
     history = History(run_generator(run, respond=respond))
     return workload.checkers["lost-writes"].check(history, UnlimitedBudget()), rounds

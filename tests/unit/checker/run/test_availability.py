@@ -104,53 +104,6 @@ def test_longest_outage_search_agrees_with_brute_force() -> None:
         assert longest_outage(outages, start, end).length == max(during, default=0)
 
 
-def test_system_that_never_recovers_is_invalid() -> None:
-    partition = [
-        fault_op(900, "start-partition", fault="partition", state="installed"),
-        fault_op(1999, "stop-partition", fault="partition", state="healed"),
-    ]
-    served = [ok_op(at, at + 9, 0, "read", 1) for at in range(0, 1000, 100)]
-    failed = [failed_op(at, at + 9, 0, "read", "timeout") for at in range(1000, 9000, 100)]
-    for faults, reason in (
-        (partition, "the last fault ended at 2 s"),
-        ([], "there was no fault"),
-    ):
-        result = run_checker(AvailabilityChecker(), build_history(*served, *failed, *faults))
-        assert result.verdict == Verdict.INVALID
-        assert result.message == f"no operation succeeded after 909 ms, though {reason}"
-    for later in (
-        ok_op(9000, 9001, 0, "read", 1),
-        fault_op(9000, "start-partition", fault="partition", state="installed"),
-    ):
-        assert (
-            run_checker(
-                AvailabilityChecker(), build_history(*served, *failed, *partition, later)
-            ).verdict
-            == Verdict.VALID
-        )
-    # Operations of a custom workload.
-    custom_ops = [ok_op(0, 1, 0, "txn", 7), failed_op(6000, 6001, 0, "txn", "timeout")]
-    assert run_checker(AvailabilityChecker(), build_history(*custom_ops)).verdict == Verdict.VALID
-    early_reads = [
-        ok_op(at, at + 1, 0, "read", 1, node=node) for at, node in ((0, "n1"), (2, "n2"))
-    ]
-    failures_at_n1 = [
-        [(at, 0, "invoke", "read", None, {"node": "n1"}), (at + 9, 0, "fail", "read", None)]
-        for at in range(1000, 9000, 100)
-    ]
-    # No request was sent to n2.
-    assert (
-        run_checker(AvailabilityChecker(), build_history(*early_reads, *failures_at_n1)).verdict
-        == Verdict.VALID
-    )
-    assert (
-        run_checker(
-            AvailabilityChecker(recovery_time=20_000 * MS), build_history(*served, *failed)
-        ).verdict
-        == Verdict.UNKNOWN
-    )
-
-
 def test_a_wait_that_never_ended_counts_and_idle_time_does_not() -> None:
     history = build_history(
         ok_op(0, 1, 0, "read", 1),

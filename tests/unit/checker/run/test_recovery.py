@@ -1,286 +1,300 @@
-"""Operations that succeeded before the faults must succeed again after them."""
+"""Each rule of docs/reference/recovery.md from both sides, on whole runs of a scripted store."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import build_history, fault_op, ok_op
+from tests.support.fakes.scripted_store import RESTART, StoreRequest, StoreScript, run_script
+from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.run.attempts import ClientPlacement
 from weaklink.checker.run.availability import AvailabilityChecker
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.analysis.ledger import get_ledger
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.history.history import History
+from weaklink.harness.runner.building import generators
 
-NODES = ("n1", "n2", "n3")
-# Node n2 is killed, n2 restarts, the run ends.
-KILL_MS = 3000
-RESTART_MS = 4000
-END_MS = 15_000
-CAUSE_SUFFIX = "though the last fault ended at 4 s"
-Responder = Callable[[int, str, str], Any]  # Maps (time, node, f) to an error, or None for ok.
+FIXED_KEYS = {"name": "register", "writes_per_key": "unlimited"}
+NO_SEQUENCE = "tests.support.fakes.scripted_store:register_without_sequence"
 
 
-def check_availability(
-    respond: Responder, *extra_rows: list[Any], end: int = END_MS, step: int = 100, leader: str = ""
-) -> CheckResult:
-    """Return the checker's result for a run in which each node's client cycles through ops."""
-    rows: list[list[Any]] = [
-        fault_op(KILL_MS - 1, "kill", fault="kill", state="installed", targets=["n2"]),
-        fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
-        *extra_rows,
-    ]
-    for process, node in enumerate(NODES):
-        for turn, at in enumerate(range(0, end, step)):
-            f = ("read", "write", "cas", "take")[turn % 4]
-            error = (
-                "unavailable"
-                if node == "n2" and KILL_MS <= at < RESTART_MS
-                else respond(at, node, f)
-            )
-            op_type = "ok"
-            if error is not None:
-                op_type = "info" if error == "timeout" else "fail"
-            fields = {"node": leader or node} if error is None else {"error": error}
-            rows.append([(at, process, "invoke", f, 1), (at + 9, process, op_type, f, 1, fields)])
-    return AvailabilityChecker(placement=ClientPlacement(NODES, 3)).check(
-        build_history(*rows), UnlimitedBudget()
+@pytest.fixture(autouse=True)
+def use_live_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(generators, "SIMULATED_ROUNDS", generators.LIVE_ROUNDS)
+
+
+def judge(script: StoreScript, **keys: Any) -> str:
+    """Return "pass", "warning", or the verdict and the code of each problem."""
+    run, _ = run_script(script, **keys)
+    problems = [f"gap {gap.code}" for gap in run.evidence.gaps]
+    for check in run.results.values():
+        if not check.gaps:
+            problems += [f"{check.verdict} {finding.code}" for finding in check.findings]
+    assert bool(problems) == bool(run.exit_code)
+    return ", ".join(problems) or ("warning" if run.evidence.warnings else "pass")
+
+
+def refuse_at_followers(request: StoreRequest) -> Any:
+    return request.node != request.leader and "status-503"
+
+
+def is_write(request: StoreRequest) -> bool:
+    return request.op.f == "write"
+
+
+LASTING_DEFECTS: dict[str, tuple[StoreScript, str]] = {
+    "all": (lambda request: True, "service-stopped"),
+    "writes": (is_write, "service-stopped"),
+    "one node": (lambda request: request.node == "n2", "node-stopped-serving"),
+    "two nodes": (lambda request: request.node != "n1", "node-stopped-serving"),
+    "writes at a node": (
+        lambda request: request.node == "n2" and is_write(request),
+        "node-stopped-serving",
+    ),
+    "one key": (lambda request: request.op.key == 4, "key-unavailable"),
+    "writes of a key": (
+        lambda request: request.op.key == 4 and is_write(request),
+        "key-unavailable",
+    ),
+    "old clients": (lambda request: request.is_old_client, "client-stuck"),
+}
+
+
+@pytest.mark.parametrize("workload", ["register", FIXED_KEYS], ids=["new keys", "fixed keys"])
+@pytest.mark.parametrize("error", ["status-500", "timeout"])
+@pytest.mark.parametrize("defect", LASTING_DEFECTS)
+def test_lasting_defect_fails(defect: str, error: str, workload: Any) -> None:
+    is_hit, code = LASTING_DEFECTS[defect]
+    verdict = judge(
+        lambda request: request.is_after and is_hit(request) and error, workload=workload
     )
+    assert verdict == f"invalid {code}"
 
 
-def availability_cause(respond: Responder, *extra_rows: list[Any], leader: str = "") -> str | None:
-    return check_availability(respond, *extra_rows, leader=leader).message
-
-
-def test_recovered_system_is_available() -> None:
-    assert availability_cause(lambda at, node, f: None) is None
-
-
-@pytest.mark.parametrize("error", ["timeout", ["status-403", "read only"]])
-def test_permanently_failing_writes_are_reported(error: Any) -> None:
-    message = availability_cause(
-        lambda at, node, f: error if f == "write" and at > KILL_MS else None
-    )
-    assert message == f"no write succeeded after 2.909 s, {CAUSE_SUFFIX}"
-
-
-@pytest.mark.parametrize("leader", ["", "n1"])  # The node that clients are redirected to.
-def test_permanently_unresponsive_node_is_reported(leader: str) -> None:
-    def n2_times_out(at: int, node: str, f: str) -> Any:
-        return "timeout" if node == "n2" and at > KILL_MS else None
-
-    message = availability_cause(n2_times_out, leader=leader)
-    assert message == f"clients at n2 got no response after 2.909 s, {CAUSE_SUFFIX}"
-
-
-def test_node_is_not_blamed_for_unsent_requests() -> None:
-    def n2_never_sends(at: int, node: str, f: str) -> Any:
-        return ["not-sent", "it does not hold the lock"] if node == "n2" and at > KILL_MS else None
-
-    assert availability_cause(n2_never_sends) is None
-
-
-def test_node_that_rejects_writes_after_restart_is_reported() -> None:
-    def read_only(at: int, node: str, f: str) -> Any:
-        return ["status-403"] if (node, f) == ("n2", "write") and at > KILL_MS else None
-
-    assert (
-        availability_cause(read_only)
-        == f"clients at n2 got no successful write after 2.909 s, {CAUSE_SUFFIX}"
-    )
-
-
-def test_former_leader_need_not_serve() -> None:
-    """If only the leader serves, one node serves at a time, even after an early leader change."""
-
-    def leader_at(at: int) -> str:
-        if at < 1000:
-            return "n1"
-        return "n2" if at < KILL_MS else "n3"
-
-    assert (
-        availability_cause(lambda at, node, f: None if node == leader_at(at) else ["status-421"])
-        is None
-    )
-    writes = [
-        availability_cause(lambda at, node, f: (f == "write" and node != leader_at(at)) or None)
-    ]
-    assert writes == [None]
-
-
-def test_expected_rejections_count_as_responses() -> None:
-    mismatch = ["status-409", "it is another value"]
-    assert (
-        availability_cause(lambda at, node, f: mismatch if f == "cas" and at > KILL_MS else None)
-        is None
-    )
-    held = "timeout"
-    assert (
-        availability_cause(lambda at, node, f: held if f == "take" and at > KILL_MS else None)
-        is None
-    )
-    already_present = ["present"]
-    assert (
-        availability_cause(
-            lambda at, node, f: already_present if f == "write" and at > KILL_MS else None
-        )
-        is None
-    )
-
-
-def test_node_is_not_blamed_with_too_little_time_or_traffic() -> None:
-    def n2_times_out(at: int, node: str, f: str) -> Any:
-        return "timeout" if node == "n2" and at > KILL_MS else None
-
-    assert check_availability(n2_times_out, end=9000).verdict == Verdict.UNKNOWN
-    assert check_availability(n2_times_out, step=1400).verdict != Verdict.INVALID
-    again = fault_op(9999, "kill", fault="kill", state="installed", targets=["n1"])
-    restart = fault_op(11_000, "start", fault="kill", state="healed")
-    assert check_availability(n2_times_out, again, restart).verdict == Verdict.UNKNOWN
-
-
-def test_pause_of_a_node_that_was_then_killed_does_not_disable_the_check() -> None:
-    pause = fault_op(2500, "pause", fault="pause", state="installed", targets=["n2"])
-    resume = fault_op(3500, "resume", fault="pause", state="skipped")
-    result = check_availability(
-        lambda at, node, f: "timeout" if at > KILL_MS else None, pause, resume
-    )
-    assert [finding.code for finding in result.findings] == ["service-stopped"]
-
-
+@pytest.mark.parametrize("time_limit", ["3s", "6s", "20s"])
+@pytest.mark.parametrize("defect", ["all", "writes at a node", "one key"])
 @pytest.mark.parametrize(
-    ("removed", "added", "verdict"),
-    [("n2", 0, "valid"), ("n3", 0, "invalid"), ("n2", 1, "invalid")],
+    ("seconds", "keys", "verdict"),
+    [
+        (4, {"recovery_time": "5s"}, "pass"),
+        (12, {"recovery_time": "15s"}, "pass"),
+        (9, {}, "warning"),
+        (9, {"recovery_time": "5s"}, "invalid recovered-late"),
+    ],
 )
-def test_only_a_removed_member_need_not_respond(removed: str, added: int, verdict: str) -> None:
-    common = {"fault": "membership", "targets": [removed]}
-    removal = fault_op(500, "shrink", state="installed", evidence={"removed": 1}, **common)
-    healed = fault_op(600, "grow", state="healed", evidence={"added": added}, **common)
-    result = check_availability(
-        lambda at, node, f: (node == "n2" and at > KILL_MS) or None, removal, healed
-    )
-    assert result.verdict == verdict and not result.gaps
-
-
-@pytest.mark.parametrize(
-    ("absent", "verdict"), [(["n2"], "valid"), (["n3"], "invalid"), ([], "invalid")]
-)
-def test_program_must_respond_once_it_has_joined_again(absent: list[str], verdict: str) -> None:
-    rows: list[Any] = []
-    for at, f, nodes in ((500, "shrink", ["n2"]), (600, "grow", absent)):
-        report = {"fault": "membership", "state": "skipped", "absent": nodes}
-        rows.append((at, "nemesis", "info", f, {"package": "membership"}))
-        rows.append((at + 1, "nemesis", "info", f, report))
-    result = check_availability(lambda at, node, f: (node == "n2" and at > KILL_MS) or None, rows)
-    assert result.verdict == verdict
-
-
-@pytest.mark.parametrize(("last_attempt", "fails"), [(5000, True), (END_MS - 500, False)])
-def test_recovery_counts_from_the_last_attempt_to_add_a_node(
-    last_attempt: int, fails: bool
+def test_defect_that_ends_is_timed(
+    defect: str, time_limit: str, seconds: int, keys: dict[str, Any], verdict: str
 ) -> None:
-    report = {"fault": "membership", "state": "healed", "absent": ["n2"]}
-    rows = [
-        (RESTART_MS + 100, "nemesis", "info", "grow", {"package": "membership"}),
-        (last_attempt, "nemesis", "info", "grow", report),
-    ]
-    result = check_availability(lambda at, node, f: at > KILL_MS or None, rows)
-    assert (result.verdict == "invalid") == fails
+    is_hit, _ = LASTING_DEFECTS[defect]
+
+    def script(request: StoreRequest) -> Any:
+        return 0 <= request.age_s < seconds and is_hit(request) and "status-500"
+
+    assert judge(script, time_limit=time_limit, **keys) == verdict
 
 
-@pytest.mark.parametrize("refusal", ["not-leader", "status-503"])
+@pytest.mark.parametrize("time_limit", ["3s", "10s"])
+def test_recovery_time_is_that_of_the_slowest_node(time_limit: str) -> None:
+    def script(request: StoreRequest) -> Any:
+        return request.node == "n2" and 0 <= request.age_s < 3 and "unavailable"
+
+    run, _ = run_script(script, time_limit=time_limit)
+    assert run.evidence.recovery_ns == pytest.approx(3 * SECOND, abs=400 * MS)
+
+
+@pytest.mark.parametrize("has_baseline", [False, True])
+def test_node_behind_clients_that_fail_over_must_serve_its_final_reads(has_baseline: bool) -> None:
+    verdict = judge(
+        lambda request: request.op.node == "n2" and "timeout", has_baseline=has_baseline
+    )
+    assert verdict == "invalid node-stopped-serving"
+
+
+def test_system_must_still_create_keys() -> None:
+    verdict = judge(lambda request: request.is_after and request.is_new_key and "status-500")
+    assert verdict.startswith("invalid")
+
+
+def test_system_that_never_creates_keys_gets_no_fault_and_no_verdict() -> None:
+    def script(request: StoreRequest) -> Any:
+        return request.op.key > 5 and "status-404"
+
+    run, history = run_script(script)
+    assert judge(script) == "unknown baseline-failed"
+    assert "writes_per_key" in run.remedy and not history.faults
+    assert judge(script, workload=FIXED_KEYS) == "pass"
+
+
+def test_measured_refusal_may_move_with_the_leader() -> None:
+    run, _ = run_script(refuse_at_followers, limits=[{"p95": "100ms"}], time_limit="12s")
+    assert run.exit_code == 0, run.summary
+    assert "status-503" in run.evidence.recovery
+
+
+@pytest.mark.parametrize("error", ["status-500", "timeout"])
+def test_followers_do_not_excuse_each_other(error: str) -> None:
+    def script(request: StoreRequest) -> Any:
+        return refuse_at_followers(request) and (error if request.is_after else "status-503")
+
+    assert judge(script) == "invalid node-stopped-serving"
+
+
+def test_some_node_must_serve_what_the_others_refuse() -> None:
+    verdict = judge(
+        lambda request: "status-503" if request.is_after else refuse_at_followers(request)
+    )
+    assert verdict == "invalid service-stopped"
+
+
+def test_refusals_of_all_nodes_breach_a_limit() -> None:
+    def script(request: StoreRequest) -> Any:
+        return "status-503" if 0 <= request.age_s < 3 else refuse_at_followers(request)
+
+    verdict = judge(script, limits=[{"p95": "1s"}, {"max_outage": "2s"}], time_limit="12s")
+    assert verdict == "invalid latency-too-high, invalid outage-too-long"
+
+
+def test_refusal_is_measured_for_one_operation() -> None:
+    def script(request: StoreRequest) -> Any:
+        return (request.is_after or is_write(request)) and refuse_at_followers(request)
+
+    assert judge(script) == "invalid node-stopped-serving"
+
+
+def test_error_of_the_start_up_is_no_refusal() -> None:
+    def script(request: StoreRequest) -> Any:
+        is_starting = request.op.time < 1500 * MS
+        return request.node == "n2" and (is_starting or request.is_after) and "status-503"
+
+    assert judge(script) == "invalid node-stopped-serving"
+
+
 @pytest.mark.parametrize(
-    ("error", "verdict"), [("", "valid"), ("timeout", "invalid"), ("status-500", "invalid")]
+    ("has_baseline", "verdict"), [(True, "invalid node-stopped-serving"), (False, "pass")]
 )
-def test_former_leader_must_answer_like_a_follower(refusal: str, error: str, verdict: str) -> None:
-    def respond(at: int, node: str, f: str) -> Any:
-        if node == ("n2" if at < KILL_MS else "n3"):
-            return None
-        return error if error and node == "n2" else refusal
+def test_as_many_nodes_must_serve_as_in_the_baseline(has_baseline: bool, verdict: str) -> None:
+    def script(request: StoreRequest) -> Any:
+        return request.is_after and request.node != "n1" and "not-leader"
 
-    result = check_availability(respond)
-    assert result.verdict == verdict and not result.gaps
+    assert judge(script, has_baseline=has_baseline) == verdict
 
 
-@pytest.mark.parametrize("error", ["not-leader", "status-503"])
-def test_nodes_that_served_together_may_not_start_to_refuse(error: str) -> None:
-    result = check_availability(lambda at, node, f: error if node != "n1" and at > 3500 else None)
-    assert result.has_code("node-stopped-serving")
+def test_without_a_baseline_a_refusal_must_be_declared() -> None:
+    assert judge(refuse_at_followers, has_baseline=False) == "invalid node-stopped-serving"
+    assert judge(refuse_at_followers, has_baseline=False, refusals="status-503") == "pass"
 
 
-@pytest.mark.parametrize("error", ["timeout", "status-500"])
-def test_node_that_never_served_is_a_gap(error: str) -> None:
-    result = check_availability(lambda at, node, f: error if node == "n3" else None)
-    assert [gap.code for gap in result.gaps] == ["node-not-serving"]
-    assert result.verdict == Verdict.VALID and "recovery_ns" not in result.data
+def test_operation_that_never_worked_is_unknown_without_a_baseline() -> None:
+    verdict = judge(lambda request: is_write(request) and "status-400", has_baseline=False)
+    assert "unknown recovery-not-observed" in verdict and "invalid" not in verdict
 
 
-def test_node_that_never_served_does_not_hide_one_that_stopped() -> None:
-    def respond(at: int, node: str, f: str) -> Any:
-        return "timeout" if node == "n3" or (node == "n2" and at > KILL_MS) else None
+def test_silent_standby_is_a_gap_that_hides_no_failure() -> None:
+    def standby(request: StoreRequest) -> Any:
+        return request.node == "n3" and "unavailable"
 
-    assert check_availability(respond).has_code("node-stopped-serving")
+    def two_down(request: StoreRequest) -> Any:
+        return standby(request) or (request.is_after and request.node == "n2" and "unavailable")
 
-
-def test_clients_that_fail_over_do_not_hide_a_node_from_pinned_clients() -> None:
-    rows = []
-    for at in range(50, END_MS, 500):
-        fields = {"error": "timeout"} if at > KILL_MS else {"node": "n2"}
-        completion = (at + 9, 4, "fail" if at > KILL_MS else "ok", "read", 1, fields)
-        rows.append([(at, 4, "invoke", "read", None, {"node": "n2"}), completion])
-    result = check_availability(lambda at, node, f: None, *rows, step=50, leader="n1")
-    assert result.has_code("node-stopped-serving")
+    assert judge(standby) == "gap node-not-serving"
+    assert judge(standby, refusals="unavailable") == "pass"
+    assert judge(two_down) == "invalid node-stopped-serving"
 
 
-def test_each_unserved_request_is_counted_with_its_excuse() -> None:
-    failing = {0, 1000, 4100, 4200, 12_000}
-    result = check_availability(lambda at, node, f: "unavailable" if at in failing else None)
-    assert result.data["unserved"] == {
-        "during start-up": 3,
-        "during faults": 10,
-        "during recovery": 6,
-        "transient without a fault": 6,
-    }
+def test_node_that_fails_at_random_after_a_fault_does_not_pass(seeds: Seeds) -> None:
+    def script(request: StoreRequest) -> Any:
+        is_hit = request.is_after and request.node == "n2" and request.rng.random() < 0.4
+        return is_hit and "status-500"
+
+    for seed in seeds(5):
+        assert judge(script, seed=seed).startswith("invalid")
 
 
-@pytest.mark.parametrize(("commit_every", "verdict"), [(1000, "valid"), (END_MS, "invalid")])
-def test_most_transactions_may_abort_but_not_all(commit_every: int, verdict: str) -> None:
-    rows = []
-    for at in range(0, END_MS, 100):
-        writes = [["append", 1, at]]
-        commits = at < KILL_MS or (at - KILL_MS) % commit_every == 0
-        outcome = ("ok", "txn", writes) if commits else ("fail", "txn", writes, {"error": "busy"})
-        rows.append([(at, 3, "invoke", "txn", writes), (at + 9, 3, *outcome)])
-        rows.append(ok_op(at, at + 9, 6, "txn", [["r", 1, None]]))
-    assert check_availability(lambda at, node, f: None, *rows).verdict == verdict
+@pytest.mark.parametrize("seed", range(4))
+def test_system_that_always_sheds_load_does_not_fail(seed: int) -> None:
+    def script(request: StoreRequest) -> Any:
+        return request.rng.random() < 0.08 and "status-429"
+
+    assert judge(script, seed=seed) in ("pass", "unknown recovery-not-observed")
+    assert judge(script, seed=seed, refusals="status-429") == "pass"
 
 
-@pytest.mark.parametrize("may_end_early", [False, True])
-@pytest.mark.parametrize("is_healed", [False, True])
-def test_run_without_requests_after_the_fault_has_a_gap(
-    is_healed: bool, may_end_early: bool
+@pytest.mark.parametrize("stall_at_s", [0.5, 7.2, 7.5])
+def test_one_stall_of_the_machine_fails_nothing(stall_at_s: float) -> None:
+    def script(request: StoreRequest) -> Any:
+        return stall_at_s <= request.age_s < stall_at_s + 1 and "timeout"
+
+    assert judge(script, recovery_time="5s") == "pass"
+
+
+@pytest.mark.parametrize(("seconds", "verdict"), [(20, "pass"), (50, "invalid request-hung")])
+def test_single_request_must_not_hang(seconds: int, verdict: str) -> None:
+    latencies = [seconds * SECOND]
+    assert judge(lambda request: request.age_s > 1 and latencies and latencies.pop()) == verdict
+
+
+def test_pending_delay_makes_a_failure_unknown() -> None:
+    slow = {"fault": "slow", "targets": "n1", "at": "1s", "duration": "1s", "delay": "100s"}
+    verdict = judge(lambda request: request.is_after and "timeout", nemesis=[RESTART, slow])
+    assert "unknown recovery-not-observed" in verdict and "invalid" not in verdict
+
+
+@pytest.mark.parametrize(
+    "workload", ["register", FIXED_KEYS, {"name": "load", "read_ratio": 0.5}], ids=str
+)
+def test_used_key_is_read_before_it_is_overwritten(workload: Any) -> None:
+    _, history = run_script(lambda request: None, workload=workload)
+    ledger = get_ledger(history)
+    unread = {request.key for request in ledger.select(RunStage.WORKLOAD)}
+    unwritten = set(unread)
+    for request in ledger.select(RunStage.SERVICE_CHECK, RunStage.FINAL_READS):
+        if request.operation == "read":
+            unread.discard(request.key)
+        else:
+            assert request.key not in unread
+            unwritten.discard(request.key)
+    assert not unwritten
+
+
+def test_plan_times_count_from_the_end_of_the_baseline() -> None:
+    run, history = run_script(lambda request: request.op.time < 4 * SECOND and "status-503")
+    start = get_ledger(history).workload_start
+    assert start > 4 * SECOND
+    assert history.faults[0].time == start + 2 * SECOND
+    assert run.evidence.performance.measured_ns == pytest.approx(3 * SECOND, abs=100 * MS)
+
+
+def test_service_check_does_not_meet_the_thresholds() -> None:
+    thresholds = {"min_ok_ops": 10, "min_ok_ops_during_faults": 0}
+    verdict = judge(lambda request: None, rate=2, thresholds=thresholds, nemesis=[])
+    assert verdict == "unknown too-few-operations"
+
+
+@pytest.mark.parametrize(
+    ("defect", "seconds", "verdict"),
+    [
+        ("writes", 3, "pass"),
+        ("one node", 3, "pass"),
+        ("writes", 999, "invalid service-stopped"),
+        ("one node", 999, "gap node-not-serving"),
+    ],
+)
+def test_workload_without_a_sequence_must_succeed_again(
+    defect: str, seconds: int, verdict: str
 ) -> None:
-    rows = [ok_op(0, 1, 0, "read", 1), fault_op(5, "kill", state="installed")]
-    if is_healed:
-        rows.append(fault_op(9, "start", state="healed"))
-    checker = AvailabilityChecker(may_end_early=may_end_early)
-    gaps = checker.check(build_history(*rows), UnlimitedBudget()).gaps
-    assert [gap.code for gap in gaps] == ([] if may_end_early else ["recovery-not-checked"])
+    is_hit, _ = LASTING_DEFECTS[defect]
+
+    def script(request: StoreRequest) -> Any:
+        return 0 <= request.age_s < seconds and is_hit(request) and "status-500"
+
+    assert judge(script, workload=NO_SEQUENCE, time_limit="4s") == verdict
 
 
-def test_rare_requests_to_a_new_leader_are_no_outage() -> None:
-    def respond(at: int, node: str, f: str) -> Any:
-        if node != ("n1" if at < KILL_MS else "n3"):
-            return "not-leader"
-        return "not-sent" if f == "write" and KILL_MS < at < 13_000 else None
-
-    result = check_availability(respond)
-    assert result.verdict == Verdict.VALID
-    assert "warning" not in result.data
-
-
-def test_last_failure_of_an_operation_is_not_called_transient() -> None:
-    result = check_availability(lambda at, node, f: "timeout" if at == END_MS - 100 else None)
-    assert result.data["unserved"]["at the very end (too few for a verdict)"] == 3
-    assert "recovered" not in result.data["evidence"]
+def test_history_without_a_service_check_gets_only_figures() -> None:
+    _, history = run_script(lambda request: request.is_after and "status-500")
+    imported = History([op for op in history.ops if op.process != "watch"])
+    result = AvailabilityChecker().check(imported, UnlimitedBudget())
+    assert result.verdict == "valid" and "recovery_ns" not in result.data
+    assert result.data["longest_ns"] > 20 * SECOND

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.client import mysql, postgres
-from weaklink.harness.client.served import is_outage_error, is_served, was_answered
+from weaklink.harness.client.served import Outcome, classify_outcome, is_outage_error
 from weaklink.harness.client.sql_operations import POSTGRES_DIALECT, BuiltInSqlExecutor
 from weaklink.harness.client.sql_session import SqlClient, SqlStatementError
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
@@ -149,4 +149,4 @@ def test_error_reply_to_commit_differs_from_lost_connection_only_in_name(
     completion = run_op(WRITE, Connection())
     assert (completion.type, completion.code) == (INFO, code)
     assert is_outage_error(completion)
-    assert not is_served(completion) and not was_answered(completion)
+    assert classify_outcome(completion) is Outcome.NO_ANSWER

@@ -9,14 +9,13 @@ from random import Random
 import pytest
 
 from tests.support.fakes.generator_runner import get_invocations, respond_randomly, run_generator
-from weaklink.checker.run.attempts import ClientPlacement
-from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver import NODE_LOST
-from weaklink.harness.generator.recovery import extensible_time_limit
+from weaklink.harness.contracts.service_check import RecoveryRule, ServiceReport
 from weaklink.harness.generator.transforms import RetryAttempt, RetryGenerator
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, fail, info, invoke, observation, ok
+from weaklink.workloads.watcher import WorkloadWatcher
 
 READ = invoke("read")
 WRITE = invoke("write", 1)
@@ -419,12 +418,12 @@ def test_each_thread_and_each_process_get_their_own_copy():
     ]
 
 
-def watch_recovery() -> RecoveryWatcher:
-    return RecoveryWatcher(ClientPlacement(), 5 * SECOND, SampleDepth.NODES)
+def watch_recovery() -> WorkloadWatcher:
+    return WorkloadWatcher(ServiceReport(RecoveryRule.REPETITION), ("read", "write"))
 
 
 @pytest.mark.parametrize(
-    ("recovers_at", "expected_end"), [(3 * SECOND, 3300 * MS), (99 * SECOND, 12 * SECOND)]
+    ("recovers_at", "expected_end"), [(3 * SECOND, 3 * SECOND), (99 * SECOND, 12 * SECOND)]
 )
 def test_clients_continue_after_faults_until_every_f_succeeds(
     recovers_at: int, expected_end: int
@@ -440,22 +439,6 @@ def test_clients_continue_after_faults_until_every_f_succeeds(
         gen.until_recovered(ops, faults, 10 * SECOND, watch_recovery()), respond=respond
     )
     assert abs(history[-1].time - expected_end) <= 100 * MS
-
-
-@pytest.mark.parametrize(("fails_from", "continues"), [(0, False), (SECOND, True)])
-def test_clients_continue_while_more_requests_fail_than_before_the_faults(
-    fails_from: int, continues: bool
-) -> None:
-    def respond(op: Op, rng: Random) -> Op:
-        has_failed = op.time >= fails_from and op.time // (10 * MS) % 2
-        return fail(op, "unavailable") if has_failed else ok(op, 1)
-
-    faults = [gen.sleep(SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(2 * SECOND)]
-    ops = gen.delay(10 * MS, gen.repeat(READ))
-    history = run_generator(
-        gen.until_recovered(ops, faults, 5 * SECOND, watch_recovery()), respond=respond
-    )
-    assert (history[-1].time > 6 * SECOND) == continues
 
 
 @pytest.mark.parametrize(("serves_at_s", "fault_at_s"), [(0, 2), (0.5, 2), (4, 6), (99, 8)])
@@ -491,7 +474,7 @@ def test_time_limit_is_extended_only_while_the_last_requests_fail(
         return fail(op, "unavailable") if is_unavailable else ok(op, 1)
 
     ops = gen.clients(gen.delay(10 * MS, gen.cycle([READ, WRITE])))
-    generator = extensible_time_limit(2 * SECOND, 5 * SECOND, ops, classify=lambda op: op.f)
+    generator = gen.until_recovered(ops, gen.until(2 * SECOND), 5 * SECOND, watch_recovery())
     history = run_generator(generator, respond=respond)
     assert abs(history[-1].time - end_ms * MS) <= 100 * MS
 
@@ -506,7 +489,7 @@ def test_idle_client_does_not_prolong_recovery() -> None:
     history = run_generator(
         gen.until_recovered(ops, faults, 10 * SECOND, watch_recovery()), respond=respond
     )
-    assert 2 * SECOND < history[-1].time < 3 * SECOND
+    assert 1900 * MS < history[-1].time < 3 * SECOND
 
 
 def test_reserve_partitions_the_threads():

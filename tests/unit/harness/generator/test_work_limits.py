@@ -18,7 +18,7 @@ from weaklink.harness.history.op import FAIL, OK, invoke
 def count_attempted_reads(timeout: int, served: Collection[int]) -> int:
     """Run 100 reads on two threads. Read number n completes at time n."""
     reads = [invoke("read", key=number) for number in range(1, 101)]
-    source = gen.clients(until_outage(timeout, lambda op: op.type == OK, reads))
+    source = gen.clients(until_outage(timeout, reads))
     interpreter = Interpreter(source, 2, lambda op: None)
     commands = deque(interpreter.start(0))
     count = 0

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 import pytest
 
+from apps.tests.support.fakes.model_server import CUSTOM_DEFECTS, DEFECTS, run_model
 from tests.support.builders.histories import build_history, fault_op
-from tests.support.fakes.model_server import CUSTOM_DEFECTS, DEFECTS, run_model
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
-from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.checker import CheckResult
 
@@ -32,7 +30,7 @@ def check_orders(fails: Callable[[int], bool], end: int = END_MS, **fields: Any)
         value = {"id": at}
         outcome = ("fail", "order", value, fields) if fails(at) else ("ok", "order", value)
         rows.append([(at, 0, "invoke", "order", value), (at + 9, 0, *outcome)])
-    checker = ApplicationAvailabilityChecker(has_custom_operations=True)
+    checker = ApplicationAvailabilityChecker()
     return checker.check(build_history(*rows), UnlimitedBudget())
 
 
@@ -79,9 +77,8 @@ def test_history_without_served_flags_is_classified_by_error_codes(
 
 def judge_model(seed: int, defect: str) -> set[str]:
     """Return the verdicts and the gaps of a run with custom operations."""
-    create_watcher = partial(CustomOperationWatcher, sample=OperationSample.FULL)
-    history, placement = run_model(seed, defect, is_custom=True, create_watcher=create_watcher)
-    checker = ApplicationAvailabilityChecker(placement=placement, has_custom_operations=True)
+    history, placement = run_model(seed, defect)
+    checker = ApplicationAvailabilityChecker(placement=placement)
     results = [checker.check(history, UnlimitedBudget())]
     if defect in ("", "rare errors"):
         results.append(OperationAssertionChecker({}).check(history, UnlimitedBudget()))

@@ -132,9 +132,7 @@ def test_errors_until_the_end_are_not_offered_a_declaration() -> None:
 )
 def test_declaration_does_not_hide_errors_that_a_fault_started(letters: str, gaps: Any) -> None:
     history = build_history(*KILL, *each_second(letters))
-    result = ApplicationAvailabilityChecker(has_custom_operations=True).check(
-        history, UnlimitedBudget()
-    )
+    result = ApplicationAvailabilityChecker().check(history, UnlimitedBudget())
     assert (result.verdict, [gap.code for gap in result.gaps]) == ("valid", gaps)
 
 
@@ -160,7 +158,7 @@ def test_errors_that_begin_with_an_upgrade(
     rows = [fault_op(6000, "upgrade", fault="upgrade", state="installed", targets=["n1"])]
     if rollback_ms:
         rows.append(fault_op(rollback_ms, "roll-back", fault="upgrade", state="healed"))
-    checker = ApplicationAvailabilityChecker(has_custom_operations=True, allow_late_recovery=False)
+    checker = ApplicationAvailabilityChecker(allow_late_recovery=False)
     result = checker.check(build_history(*rows, *each_second(letters)), UnlimitedBudget())
     assert [finding.code for finding in result.findings] + [
         gap.code for gap in result.gaps

@@ -8,9 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
+from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
-from weaklink.checker.run.attempts import ClientPlacement
-from weaklink.checker.run.recovery import SampleDepth
 from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
@@ -24,7 +23,7 @@ def run_with_kills(seed: int, *, is_damaged: bool, sample: OperationSample) -> H
     rng = Random(seed)
     events = list[Op]()
     reads = 0
-    watcher = CustomOperationWatcher(ClientPlacement(), 5 * SECOND, SampleDepth.NODES, sample)
+    watcher = CustomOperationWatcher(ClientPlacement(), 5 * SECOND, sample)
     damaged_at = rng.randrange(
         2 * SECOND, LAST_RESTART if sample is OperationSample.FULL else 4 * SECOND
     )

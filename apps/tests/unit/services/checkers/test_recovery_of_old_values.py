@@ -56,7 +56,7 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
             for order in created:
                 cancelled.add(order)
                 send(at + 10, "cancel", {"order_id": order})
-    checker = ApplicationAvailabilityChecker(has_custom_operations=True)
+    checker = ApplicationAvailabilityChecker()
     return checker.check(build_history(*rows), UnlimitedBudget()).verdict.value
 
 

@@ -6,6 +6,7 @@ import pickle
 import sys
 from functools import wraps
 from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import plan_errors
+from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.rng import random_stream
@@ -51,9 +53,13 @@ def test_clients_run_until_time_limit_even_if_faults_end_earlier(driver: str) ->
         rate=100,
     )
     history = run_generator(
-        build.assemble_test(replace(plan, time_limit=4 * SECOND)).generator, plan.concurrency
+        gen.time_limit(
+            5 * SECOND, build.assemble_test(replace(plan, time_limit=4 * SECOND)).generator
+        ),
+        plan.concurrency,
     )
-    last = max(op.time for op in history if op.f == "write")
+    workload = takewhile(lambda op: op.f != "stage", history)
+    last = max(op.time for op in workload if op.is_client)
     assert 0 <= last - 4 * SECOND + 50 * MS <= 200 * MS
     assert [op.f for op in history if op.process == "nemesis"][-1] == "stop-partition"
 

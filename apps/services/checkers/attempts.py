@@ -1,7 +1,7 @@
 """Attribute each request of a run to a node, and find those that the node did not have to serve.
 
 Every node must serve its clients, unless one of the excuses here applies to that node. The
-semantics are under "Nodes that need not serve" in docs/reference/checkers.md.
+semantics are under "Nodes that need not serve" in apps/docs/reference/recovery.md.
 """
 
 from __future__ import annotations
@@ -10,25 +10,23 @@ import sys
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Sequence, Set
-from enum import StrEnum
+from enum import Enum, auto
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.services.checkers.disruptions import MIN_FAILURES
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.run.disruptions import MIN_FAILURES
-from weaklink.harness.analysis.absent_nodes import find_absences
+from weaklink.harness.analysis.absent_nodes import find_absences, find_removed_nodes
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals, nemesis_events
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import classify_operation, is_served, was_answered, was_sent
-from weaklink.harness.contracts.nemesis import ADD_NODE, REMOVE_NODE
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
+from weaklink.harness.contracts.service_check import NOT_LEADER
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 MIN_SAMPLE = 3  # The fewest requests that show how something usually behaves.
-_NOT_LEADER = "not-leader"
 
 
 class ClientPlacement(Struct, frozen=True):
@@ -59,17 +57,12 @@ class ClientPlacement(Struct, frozen=True):
 UNKNOWN_PLACEMENT = ClientPlacement()
 
 
-class Excuse(StrEnum):
-    """Why an unserved request does not fail a run. A summary shows each value after its count."""
+class Excuse(Enum):
+    """Why a node did not have to serve a request."""
 
-    FAULT = "during faults"
-    RECOVERY = "during recovery"
-    STARTUP = "during start-up"
-    ROLE = "refused by followers"
-    DAMAGED_NODE = "at damaged nodes"
-    REMOVED_NODE = "at removed nodes"
-    TRANSIENT = "transient without a fault"
-    FINAL = "at the very end (too few for a verdict)"
+    ROLE = auto()
+    DAMAGED_NODE = auto()
+    REMOVED_NODE = auto()
 
 
 class Attempt(Struct, frozen=True, gc=False):
@@ -110,15 +103,15 @@ def list_attempts(
     boundaries = sorted(time for fault in faults for time in (fault.start, fault.end))
     damaged = DamagedNodes(nemesis)
     absences = find_absences(nemesis)
-    for node, removed_at in _find_removed_nodes(calls, nemesis).items():
+    for node, removed_at in find_removed_nodes(nemesis).items():
         absences.setdefault(node, [(removed_at, sys.maxsize)])
 
     attempts = []
     for call in calls:
-        if call.completion is None or not was_sent(call.completion):
+        if call.completion is None or classify_outcome(call.completion) is Outcome.NOT_SENT:
             continue
         node = placement.find_node(call.invoke)
-        served = is_served(call.completion)
+        served = not classify_outcome(call.completion).is_failure
         excuse = None
         if not served and placement.is_sent_to_damaged_node(call, damaged):
             excuse = Excuse.DAMAGED_NODE
@@ -168,33 +161,10 @@ def serve_concurrently(attempts: Iterable[Attempt], nodes: Set[NodeId]) -> bool:
     return False
 
 
-def _find_removed_nodes(calls: Sequence[Call], nemesis: History) -> dict[NodeId, Nanos]:
-    """Return when each node was removed from the cluster, unless it was added back."""
-    removed_at: dict[NodeId, Nanos] = {}
-    absent_count = 0
-    for event in nemesis_events(nemesis):
-        change = event.evidence.get("removed", 0) - event.evidence.get("added", 0)
-        absent_count = max(0, absent_count + change)
-        if change > 0:
-            removed_at = dict.fromkeys(event.nodes, event.invoked_at) | removed_at
-        elif change < 0:
-            for node in event.nodes:
-                removed_at.pop(node, None)
-        if not absent_count:  # A repeated attempt to add a node does not name it.
-            removed_at.clear()
-
-    for call in calls:
-        if call.invoke.f == REMOVE_NODE and not call.is_failed:
-            removed_at.setdefault(call.invoke.value, call.invoke.time)
-        elif call.invoke.f == ADD_NODE and call.is_ok:
-            removed_at.pop(call.invoke.value, None)
-    return removed_at
-
-
 def _find_refusals(attempts: Sequence[Attempt]) -> set[int]:
     """Return the indices of the requests of one operation that a node refused as a follower."""
     errors = [
-        attempt for attempt in attempts if not attempt.served and was_answered(attempt.completion)
+        attempt for attempt in attempts if classify_outcome(attempt.completion) is Outcome.ERROR
     ]
     if not errors:
         return set()
@@ -204,14 +174,14 @@ def _find_refusals(attempts: Sequence[Attempt]) -> set[int]:
     by_responder = (replace(attempt, node=attempt.responder) for attempt in attempts)
     if not serve_concurrently(by_responder, nodes):
         before_faults = [attempt for attempt in attempts if attempt.phase == 0]
-        codes = {_NOT_LEADER} | _find_follower_codes(before_faults) | _find_follower_codes(attempts)
+        codes = {NOT_LEADER} | _find_follower_codes(before_faults)
 
     refused = set()
     for attempt in errors:
         code = str(attempt.completion.code)
         # A request that names its node follows no redirect. With shards, all nodes may serve at
         # the same time, and still refuse each other's keys.
-        if code in codes or (code == _NOT_LEADER and attempt.invoke.node):
+        if code in codes or (code == NOT_LEADER and attempt.invoke.node):
             refused.add(attempt.invoke.index)
     return refused
 

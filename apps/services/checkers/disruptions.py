@@ -1,7 +1,7 @@
 """Find the periods in which a series of requests did worse than it should.
 
-This is the rule behind every verdict about recovery. It knows only when each request was sent, and
-whether its outcome was good. `recovery.py` chooses the requests, and the standard for them.
+This is the rule behind the verdicts on the recovery of custom operations. It knows only when each
+request was sent, and whether its outcome was good. `recovery_analysis.py` chooses the requests.
 """
 
 from __future__ import annotations

@@ -10,9 +10,9 @@ import pytest
 
 from tests.support.builders.histories import build_history, fault_op
 from tests.support.seeds import Seeds
+from weaklink.apps.services.checkers.attempts import ClientPlacement
+from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.run.attempts import ClientPlacement
-from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult
 
@@ -34,7 +34,6 @@ CORRECT: dict[str, Behavior] = {
     "healthy": lambda r: False,
     "brief outage": lambda r: r.seconds_since_restart < 3.5,
     "brief trickle": lambda r: r.seconds_since_restart < 3.5 and r.chance < 0.9,
-    "degraded": lambda r: r.chance < 0.2,
     "stall near the end": lambda r: 28 < r.seconds_since_restart < 29.5,
 }
 BROKEN: dict[str, tuple[Behavior, str]] = {
@@ -106,7 +105,7 @@ def check_run(
             for attempt in range(20):
                 if send(restart_ms + final_reads_s * 1000 + 250 * attempt, "read", "n1", key):
                     break
-    checker = AvailabilityChecker(
+    checker = ApplicationAvailabilityChecker(
         placement=ClientPlacement(NODES, 3), allow_late_recovery=allow_late_recovery
     )
     return checker.check(build_history(*rows), UnlimitedBudget())

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from random import Random
 
 from msgspec.structs import replace
 
-from weaklink.checker.run.attempts import ClientPlacement
-from weaklink.checker.run.recovery import RecoveryWatcher, SampleDepth
-from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.apps.services.checkers.attempts import ClientPlacement
+from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, invoke, ok
 
@@ -25,7 +24,7 @@ class ModelServer:
     all the time, and reject some writes.
     """
 
-    def __init__(self, rng: Random, defect: str, *, is_custom: bool) -> None:
+    def __init__(self, rng: Random, defect: str) -> None:
         self._rng = rng
         self._defect = defect
         self._started = rng.choice((0, SECOND))
@@ -33,11 +32,7 @@ class ModelServer:
         self.restarted = self.killed + rng.randint(1, 3) * SECOND
         self._ready = self.restarted + rng.choice((0, 1, 3, 12)) * SECOND
         self._jammed = rng.randrange(3 * SECOND, self.restarted)
-        self._loss = 0 if is_custom else rng.choice((0, 0.03))
-        self._conflicts = rng.choice((0, 0.3)) if is_custom else 0
-        self._has_leader = (
-            not is_custom and defect in ("", "down", "operation") and rng.random() < 0.4
-        )
+        self._conflicts = rng.choice((0, 0.3))
         self._requests = 0
 
     def respond(self, op: Op, node: str) -> Op:
@@ -53,30 +48,20 @@ class ModelServer:
         }.get(self._defect, False)
         if op.time < self._started or self.killed <= op.time < self._ready:
             return fail(op, "unavailable", served=False)
-        if (is_hit and op.time >= self._ready) or self._rng.random() < self._loss:
+        if is_hit and op.time >= self._ready:
             return fail(op, "status-500", served=False)
-        if self._has_leader and node != ("n1" if op.time < self.killed else "n3"):
-            return fail(op, "not-leader", served=False)
         is_jammed = self._defect == "jam" and op.time >= self._jammed
         if op.f == "write" and (is_jammed or self._rng.random() < self._conflicts):
             return fail(op, "status-409", served=True)
         return ok(op, op.value)
 
 
-def run_model(
-    seed: int,
-    defect: str,
-    *,
-    is_custom: bool,
-    create_watcher: Callable[
-        [ClientPlacement, Nanos, SampleDepth], RecoveryWatcher
-    ] = RecoveryWatcher,
-) -> tuple[History, ClientPlacement]:
+def run_model(seed: int, defect: str) -> tuple[History, ClientPlacement]:
     """Run clients for as long as the watcher asks."""
     rng = Random(seed)
-    server = ModelServer(rng, defect, is_custom=is_custom)
+    server = ModelServer(rng, defect)
     placement = ClientPlacement(NODES, rng.randint(3, 5))
-    watcher = create_watcher(placement, 5 * SECOND, SampleDepth.NODES)
+    watcher = CustomOperationWatcher(placement, 5 * SECOND, OperationSample.FULL)
     faults = {server.killed: ("kill", "installed"), server.restarted: ("start", "healed")}
     time_limit = server.restarted + rng.choice((0, 2, 10)) * SECOND
     events: list[Op] = []
@@ -89,7 +74,7 @@ def run_model(
         else:
             process = rng.randrange(placement.threads)
             f = rng.choice(("read", "write"))
-            op = invoke(f, {} if is_custom else 1, process=process, time=now, key=rng.randrange(3))
+            op = invoke(f, {}, process=process, time=now, key=rng.randrange(3))
             done = server.respond(op, NODES[process % 3])
         for event in (op, done):
             events.append(replace(event, index=len(events)))

@@ -1,0 +1,167 @@
+"""The ledger of a history: each request, with its node, its stage and its outcome.
+
+Latency, throughput, outages, `limits`, thresholds and the verdict on recovery are queries on the
+ledger, so they agree about every request. docs/reference/performance.md defines the outcomes.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from msgspec import Struct, ValidationError, convert
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
+from weaklink.harness.contracts.service_check import (
+    SERVICE_REPORT_F,
+    STAGE_F,
+    RunStage,
+    ServiceReport,
+)
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.node_state import NodeId
+
+
+class LedgerEntry(Struct, gc=False):
+    """A request that a client sent. Only `RequestLedger` changes it.
+
+    Attributes:
+        call: The invocation and the completion.
+        start: When it was sent.
+        end: When it completed, or else the end of the history.
+        operation: Its kind, from `classify_operation`.
+        node: The node that it names, or else that of its client, or else "".
+        stage: Why it was sent.
+        outcome: How it ended.
+        is_served: Whether the outcome is `OK` or `REJECTED`.
+        has_alternative: Whether it was not served, but another node may have served it then.
+    """
+
+    call: Call
+    start: Nanos
+    end: Nanos
+    operation: str
+    node: NodeId
+    stage: RunStage
+    outcome: Outcome
+    is_served: bool
+    has_alternative: bool = False
+
+    @property
+    def key(self) -> Any:
+        """The request's key, or UNSET."""
+        return self.call.invoke.key
+
+    @property
+    def code(self) -> str:
+        """The error code as text."""
+        return str(self.call.last_op.code)
+
+    @property
+    def route(self) -> tuple[NodeId, bool]:
+        """The node, and whether the request names it. Otherwise the client may fail over."""
+        return self.node, bool(self.call.invoke.node)
+
+
+class RequestLedger:
+    """The requests of one history. Use `get_ledger`, which builds it only once.
+
+    Attributes:
+        requests: The requests that were sent, in the order of their invocations.
+        report: What the service check recorded. Its rule is `NONE` if the history has no check.
+        workload_start: The end of the baseline, or 0. The plan's times count from then.
+    """
+
+    def __init__(self, history: History) -> None:
+        self.report = read_service_report(history)
+        self.workload_start = find_workload_start(history)
+        marks = [op for op in history.observations(STAGE_F) if op.value in tuple(RunStage)]
+        stage_starts = [mark.index for mark in marks]
+        stages = [RunStage.WORKLOAD, *(RunStage(mark.value) for mark in marks)]
+
+        self.requests: list[LedgerEntry] = []
+        by_operation = defaultdict[str, list[LedgerEntry]](list)
+        for call in history.calls:
+            invocation = call.invoke
+            completion = call.completion
+            outcome = classify_outcome(completion or invocation)
+            if outcome is Outcome.NOT_SENT:
+                continue
+            request = LedgerEntry(
+                call,
+                invocation.time,
+                completion.time if completion else history.end_time,
+                classify_operation(invocation),
+                self.report.find_node(invocation),
+                stages[bisect_right(stage_starts, invocation.index)],
+                outcome,
+                outcome.is_served,
+            )
+            self.requests.append(request)
+            by_operation[request.operation].append(request)
+        for requests in by_operation.values():
+            self._find_alternatives(requests)
+
+    def select(self, *stages: RunStage) -> list[LedgerEntry]:
+        """Return the requests of some stages."""
+        return [request for request in self.requests if request.stage in stages]
+
+    def is_refusal(self, request: LedgerEntry) -> bool:
+        """Return whether a request's error is a known refusal, even if no other node served."""
+        return self.report.is_refusal(request.operation, request.code)
+
+    def _find_alternatives(self, requests: Sequence[LedgerEntry]) -> None:
+        """Tell the failures of single nodes from those of the system, for one kind of operation.
+
+        The system was down until the last failure at the node that served next. At the end of the
+        history, the node that served last takes its place. A refusal before then is an error: a
+        cluster without a leader does not serve, however politely its nodes say so.
+        """
+        server = next((request for request in reversed(requests) if request.is_served), None)
+        for request in reversed(requests):
+            if request.is_served:
+                server = request
+            elif server is None or request.route == server.route:
+                server = None
+            else:
+                request.has_alternative = True
+                # A node that does not answer refuses only if the plan says so.
+                is_declared = request.code in self.report.declared_refusals
+                if is_declared or (request.outcome is Outcome.ERROR and self.is_refusal(request)):
+                    request.outcome = Outcome.REFUSED
+
+
+_LEDGERS: WeakKeyDictionary[History, RequestLedger] = WeakKeyDictionary()
+
+
+def get_ledger(history: History) -> RequestLedger:
+    """Return the ledger of a history."""
+    if history not in _LEDGERS:
+        _LEDGERS[history] = RequestLedger(history)
+    return _LEDGERS[history]
+
+
+def read_service_report(history: History) -> ServiceReport:
+    """Return the report of the service check, or an empty one if the history has none."""
+    for event in history.observations(SERVICE_REPORT_F):
+        try:
+            return convert(event.value, ServiceReport)
+        except ValidationError:
+            continue  # Another tool's history may use the same name.
+    return ServiceReport()
+
+
+def find_workload_start(history: History) -> Nanos:
+    """Return when the baseline had passed, or 0 if it did not, or if the run has none."""
+    marks = history.observations(STAGE_F)
+    return next((mark.time for mark in marks if mark.value == RunStage.WORKLOAD), 0)
+
+
+def list_workload_calls(history: History) -> list[Call]:
+    """Return the calls that can show that a run tested anything: all but the service check's."""
+    requests = get_ledger(history).select(RunStage.WORKLOAD, RunStage.FINAL_READS)
+    return [request.call for request in requests]

@@ -1,0 +1,401 @@
+"""Run a workload's `ServiceSequence` through each node, before the faults and after the healing.
+
+A random workload has no known answers: under contention, a rejected lock or an empty queue may be
+right or wrong. This check sends one request at a time to an otherwise idle system, so each must
+succeed. It only records what happened; `checker/run/recovery.py` gives the verdict. The rules are
+in docs/reference/recovery.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
+from weaklink.harness.contracts.driver import HEALTH_CHECKED, CheckHealthCommand
+from weaklink.harness.contracts.service_check import (
+    MIN_FAILURES,
+    MIN_RECOVERY_TIME,
+    ServiceFailure,
+    ServiceReport,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
+    ServiceSymptom,
+)
+from weaklink.harness.generator.script import Script, ScriptRunner, replace_clients
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+
+RETRY_DELAY = 200 * MS
+CONFLICT_TIME = 250 * MS  # For how long a step may be rejected because of the previous one.
+STREAK_TIME = 5 * SECOND  # Rounds that have passed for this long are enough, however few they are.
+SETTLE_TIME = 2 * SECOND  # An error that lasts this long in the baseline is not part of the start.
+# The check gives up after so many failures beyond its deadline. One may be a stall of the machine.
+FINAL_ATTEMPTS = 2
+MAX_KEYS = 100
+_EMPTY_CODES = ("empty", "no-node")  # With these errors, a queue says that it has no element.
+
+
+class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
+    """How the check treats one system. Times are in nanoseconds.
+
+    Attributes:
+        nodes: The nodes to check. Requests name those that have no client of their own.
+        rounds: How many rounds must pass in a row.
+        interval: The shortest time between two requests.
+        timeout: How long the check waits for the system to serve, or for a write to show.
+    """
+
+    nodes: Sequence[NodeId]
+    rounds: int
+    interval: Nanos
+    timeout: Nanos
+
+
+class _Round(Struct):
+    """One execution of the sequence through each of some nodes.
+
+    Attributes:
+        turn: Rotates the order of the nodes, and the clients of each.
+        is_baseline: Whether any error may be a refusal.
+        served: The nodes that served each kind of operation.
+        refused: The latest refusal of each kind of operation at each node.
+    """
+
+    turn: int
+    is_baseline: bool = False
+    served: dict[str, set[NodeId]] = {}
+    refused: dict[tuple[str, NodeId], Call] = {}
+    failures: list[ServiceFailure] = []
+
+    def summarize_failures(self) -> ServiceFailure | None:
+        """Return the first of the worst failures, with all nodes that had it."""
+        if not self.failures:
+            return None
+        first = min(self.failures, key=lambda failure: failure.symptom is ServiceSymptom.REFUSED)
+        nodes: set[NodeId] = set()
+        for failure in self.failures:
+            if (failure.symptom, failure.operation) == (first.symptom, first.operation):
+                nodes.update(failure.nodes)
+        is_partial = bool(self.served.get(first.operation, set()) - nodes)
+        return replace(first, nodes=tuple(sorted(nodes)), is_partial=is_partial)
+
+
+class ServiceCheck:
+    """The stages of the service check of one run, which write their findings to `report`.
+
+    Attributes:
+        exempt_nodes: The nodes that need not serve, because they are removed or damaged.
+        overwrites_values: Whether the check is incomplete without `write_used_keys`.
+    """
+
+    def __init__(
+        self,
+        runner: ScriptRunner,
+        sequence: ServiceSequence,
+        settings: ServiceCheckSettings,
+        report: ServiceReport,
+    ) -> None:
+        self.exempt_nodes: Collection[NodeId] = ()
+        self.overwrites_values = sequence.read is not None
+        self._runner = runner
+        self._sequence = sequence
+        self._settings = settings
+        self._report = report
+        report.lease = sequence.lease
+        self._baseline_counts: dict[str, int] = {}  # How many nodes served each operation.
+        self._last_sent: Nanos = 0
+
+    def run_baseline(self) -> Script[None]:
+        """Measure how many nodes serve each step, and how the others refuse it."""
+        sequence = self._sequence
+        failure = yield from self._measure(sequence.list_keys()[0])
+        if failure is None and sequence.create_key:
+            failure = yield from self._measure(sequence.create_key())
+            if failure:
+                failure = replace(failure, is_new_key=True)
+        self._report.baseline_failure = failure
+        self._report.setbacks.clear()
+
+    def await_recovery(self) -> Script[None]:
+        """Repeat the sequence until the system serves, without overwriting the workload's data."""
+        sequence = self._sequence
+        rounds = self._settings.rounds
+        yield gen.clients(sequence.wind_down)
+        if sequence.read is None:
+            yield from self._repeat(sequence.run, sequence.list_keys(), rounds)
+        elif sequence.create_key is None:
+            yield from self._repeat(sequence.read, sequence.list_keys()[:rounds], rounds)
+        else:
+            used_keys = sequence.list_keys()
+            pairs = [(used_keys[i % len(used_keys)], sequence.create_key()) for i in range(rounds)]
+            yield from self._repeat(self._read_used_and_write_new, pairs, rounds)
+
+    def write_used_keys(self) -> Script[None]:
+        """Run a sequence that overwrites values on the keys that the workload used."""
+        sequence = self._sequence
+        rounds = 0 if sequence.create_key else self._settings.rounds
+        yield from self._repeat(sequence.run, sequence.list_keys(), rounds)
+
+    def _read_used_and_write_new(self, keys: tuple[Any, Any]) -> ServiceSteps:
+        assert self._sequence.read is not None
+        used_key, new_key = keys
+        yield from self._sequence.read(used_key)
+        yield from self._sequence.run(new_key)
+
+    def _measure(self, key: Any) -> Script[ServiceFailure | None]:
+        """Repeat a round until some node serves each step, and the other nodes' errors persist."""
+        runner = self._runner
+        deadline = runner.now + self._settings.timeout
+        first_seen: dict[tuple[str, NodeId, str], Nanos] = {}
+        while True:
+            started = runner.now
+            result = _Round(0, is_baseline=True)
+            yield from self._run_round(self._sequence.run, key, self._settings.nodes, result)
+            failure = result.summarize_failures()
+            if failure and runner.now >= deadline:
+                return failure
+
+            errors = {}
+            is_settled = failure is None
+            for (operation, node), call in result.refused.items():
+                code = str(call.last_op.code)
+                if failure or self._report.is_refusal(operation, code):
+                    continue
+                since = first_seen.get((operation, node, code), started)
+                errors[operation, node, code] = since
+                is_silent = classify_outcome(call.last_op) is Outcome.NO_ANSWER
+                if started < since + (MIN_RECOVERY_TIME if is_silent else SETTLE_TIME):
+                    is_settled = False
+            first_seen = errors
+            if is_settled or runner.now >= deadline:
+                break
+            yield gen.sleep(RETRY_DELAY)
+
+        for operation, _, code in errors:
+            if not self._report.is_refusal(operation, code):
+                self._report.measured_refusals.setdefault(operation, []).append(code)
+        for operation, nodes in result.served.items():
+            # The leader may have changed during the round, and then both have served.
+            count = max(1, sum((operation, node) not in result.refused for node in nodes))
+            self._baseline_counts[operation] = min(
+                count, self._baseline_counts.get(operation, count)
+            )
+        return None
+
+    def _repeat(
+        self, run: Callable[[Any], ServiceSteps], keys: Sequence[Any], rounds: int
+    ) -> Script[None]:
+        """Pass `rounds` rounds in a row through all nodes, and each other key through one node.
+
+        A failed round is repeated with the same key and the same clients. Each relapse doubles the
+        streak that is needed, or else a system that fails at random would pass sooner or later.
+        """
+        runner = self._runner
+        deadline = runner.now + self._settings.timeout + self._sequence.lease
+        keys = keys[:MAX_KEYS]
+        turn = streak = relapses = late_failures = 0
+        streak_start = runner.now
+        failed_at: list[Nanos] = []
+        while True:
+            needs_streak = streak < rounds * 2**relapses and (
+                streak < 2 or runner.now < streak_start + STREAK_TIME * 2**relapses
+            )
+            if not needs_streak and turn >= len(keys):
+                return
+            key = keys[turn % len(keys)]
+            failure = yield from self._check_round(run, key, turn, is_full=needs_streak)
+            if failure is None:
+                self._record_setback(failed_at)
+                failed_at = []
+                turn += 1
+                streak += 1
+                continue
+
+            failed_at.append(self._last_sent)
+            # A change of leader, or a rate limit that the plan declares, only delays the check.
+            if streak and failure.symptom is not ServiceSymptom.REFUSED:
+                relapses += 1
+                streak = 0
+            if runner.now >= deadline:
+                late_failures += 1
+            if late_failures == FINAL_ATTEMPTS or failure.symptom is ServiceSymptom.NO_EFFECT:
+                break
+            yield gen.sleep(RETRY_DELAY)
+            streak_start = runner.now
+
+        if relapses > 1:
+            failure = replace(failure, is_intermittent=True)
+        elif failure.symptom is not ServiceSymptom.NO_EFFECT:
+            failure = yield from self._diagnose(failure, run, keys, turn)
+        self._report.failure = failure
+
+    def _diagnose(
+        self,
+        failure: ServiceFailure,
+        run: Callable[[Any], ServiceSteps],
+        keys: Sequence[Any],
+        turn: int,
+    ) -> Script[ServiceFailure]:
+        """Find out whether a round fails only for the run's clients, or only for its key."""
+        yield replace_clients()
+        retried = yield from self._check_round(run, keys[turn % len(keys)], turn, is_full=True)
+        if retried is None:
+            return replace(failure, serves_new_clients=True)
+        if len(keys) == 1 or retried.is_partial:
+            return retried
+        other = yield from self._check_round(run, keys[(turn - 1) % len(keys)], turn, is_full=False)
+        return replace(retried, serves_other_keys=other is None)
+
+    def _check_round(
+        self, run: Callable[[Any], ServiceSteps], key: Any, turn: int, *, is_full: bool
+    ) -> Script[ServiceFailure | None]:
+        """Run a round through all nodes that must serve, or through one, and return its failure."""
+        all_nodes = self._settings.nodes
+        nodes = [node for node in all_nodes if node not in self.exempt_nodes] or list(all_nodes)
+        first = turn % len(nodes)
+        nodes = nodes[first:] + nodes[:first]
+        result = _Round(turn)
+        yield from self._run_round(run, key, nodes if is_full else nodes[:1], result)
+        if is_full and not result.failures:
+            for (operation, node), call in result.refused.items():
+                required = self._baseline_counts.get(operation, 1) - len(self.exempt_nodes)
+                if len(result.served[operation]) < required:
+                    result.failures.append(_make_failure(ServiceSymptom.REFUSED, call, [node]))
+        return result.summarize_failures()
+
+    def _run_round(
+        self, run: Callable[[Any], ServiceSteps], key: Any, nodes: Sequence[NodeId], result: _Round
+    ) -> Script[None]:
+        for node in nodes:
+            steps = run(key)
+            call = None
+            while step := _advance(steps, call):
+                call = yield from self._run_step(step, node, call, result)
+                if call is None:
+                    break
+            if any(failure.symptom is not ServiceSymptom.ERROR for failure in result.failures):
+                return  # The other nodes have been asked, or would make the check wait as long.
+
+    def _run_step(
+        self, step: ServiceStep, node: NodeId, previous: Call | None, result: _Round
+    ) -> Script[Call | None]:
+        """Send a step through `node`, or through another if it refuses. Return None on failure."""
+        report = self._report
+        if step.client is None:
+            others = [other for other in self._settings.nodes if other != node]
+            others.sort(key=lambda other: other in self.exempt_nodes)
+            routes = [(self._choose_thread(each, result.turn), each) for each in (node, *others)]
+        else:
+            thread = int(step.client) % len(report.homes)
+            is_continued = previous is not None and previous.invoke.process == step.client
+            named = previous.invoke.node if previous and is_continued else None
+            routes = [(thread, named or report.homes[thread])]
+
+        for thread, target in routes:
+            call, lacks_effect = yield from self._await_effect(step, thread, target)
+            operation = classify_operation(call.invoke)
+            if lacks_effect and call.is_ok:
+                failure = _make_failure(ServiceSymptom.NO_EFFECT, call, [target])
+                break
+            if call.is_ok:
+                result.served.setdefault(operation, set()).add(target)
+                return call
+            is_excused = result.is_baseline or target in self.exempt_nodes
+            if not (is_excused or report.is_refusal(operation, str(call.last_op.code))):
+                failure = _make_failure(ServiceSymptom.ERROR, call, [target])
+                break
+            result.refused[operation, target] = call
+        else:
+            failure = _make_failure(ServiceSymptom.REFUSED, call, [each for _, each in routes])
+
+        if lacks_effect and call.last_op.code in _EMPTY_CODES:
+            failure = replace(failure, symptom=ServiceSymptom.NO_EFFECT)
+        elif classify_outcome(call.last_op) in (Outcome.REJECTED, Outcome.BLOCKED):
+            failure = replace(failure, detail=step.may_be_rejected)
+        result.failures.append(failure)
+        if step.cleanup and call.is_failed:  # Otherwise the client has been replaced.
+            yield from self._send(step.cleanup, thread, target)
+        return None
+
+    def _await_effect(
+        self, step: ServiceStep, thread: int, node: NodeId
+    ) -> Script[tuple[Call, bool]]:
+        """Repeat a step while it is rejected, or lacks its effect.
+
+        Even on an idle system, a step may briefly conflict with the one before it. In CRAQ, the
+        tail acknowledges a write while the head still rejects a compare-and-set of that key.
+
+        Returns:
+            The last call, and whether the effect never showed.
+        """
+        started = self._runner.now
+        misses: list[Nanos] = []
+        while True:
+            request = step.request if isinstance(step.request, Op) else step.request()
+            call = yield from self._send(request, thread, node)
+            if call.is_ok and (step.shows_effect is None or step.shows_effect(call.result)):
+                self._record_setback(misses)
+                return call, False
+            is_refusal = self._report.is_refusal(
+                classify_operation(request), str(call.last_op.code)
+            )
+            if is_refusal or not classify_outcome(call.last_op).is_served:
+                return call, False
+
+            misses.append(call.invoke.time)
+            waited = call.invoke.time - started
+            if waited > self._settings.timeout:
+                return call, step.shows_effect is not None
+            if step.shows_effect is None and waited > CONFLICT_TIME and len(misses) > MIN_FAILURES:
+                return call, False
+            yield gen.sleep(max(5 * MS, min(waited, SECOND // 2)))
+
+    def _record_setback(self, failed_at: Sequence[Nanos]) -> None:
+        if len(failed_at) >= MIN_FAILURES and failed_at[-1] > failed_at[0] + SECOND:
+            self._report.setbacks.append((failed_at[0], failed_at[-1]))
+
+    def _send(self, request: Op, thread: int, node: NodeId) -> Script[Call]:
+        if self._settings.interval:
+            yield gen.until(self._last_sent + self._settings.interval)
+        if self._report.homes[thread] != node:
+            request = replace(request, node=node)
+        self._last_sent = self._runner.now
+        return (yield from self._runner.call(thread, request))
+
+    def _choose_thread(self, node: NodeId, turn: int) -> int:
+        threads = [thread for thread, home in enumerate(self._report.homes) if home == node]
+        return threads[turn % len(threads)] if threads else 0
+
+
+def await_health(runner: ScriptRunner, deadline: Nanos) -> Script[ServiceFailure | None]:
+    """Wait until each node passes its health check, and return the failure if one never does."""
+    late_failures = 0
+    while late_failures < FINAL_ATTEMPTS:
+        answer = yield from runner.ask_driver(CheckHealthCommand(), HEALTH_CHECKED)
+        problems: dict[NodeId, str] = answer.observed
+        if not problems:
+            return None
+        if runner.now >= deadline:
+            late_failures += 1
+        yield gen.sleep(SECOND)
+    nodes = tuple(sorted(problems))
+    return ServiceFailure(ServiceSymptom.UNHEALTHY, "", nodes, detail=problems[nodes[0]])
+
+
+def _advance(steps: ServiceSteps, call: Call | None) -> ServiceStep | None:
+    try:
+        return next(steps) if call is None else steps.send(call)
+    except StopIteration:
+        return None
+
+
+def _make_failure(symptom: ServiceSymptom, call: Call, nodes: Sequence[NodeId]) -> ServiceFailure:
+    return ServiceFailure(symptom, classify_operation(call.invoke), tuple(nodes), call.invoke.index)
