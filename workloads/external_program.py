@@ -70,7 +70,8 @@ class DrainQueuesGenerator(Struct, frozen=True):
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Move on to the next queue once the current one is empty."""
-        assert self.pending is not None
+        if self.pending is None or not event.is_client:
+            return self
         if event.type == OK and event.value is not None:
             value = str(event.value)
             repeats_left = self.repeats_left

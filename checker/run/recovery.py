@@ -201,7 +201,7 @@ class RecoveryVerdict:
                 if not other.call.is_ok or other.key in (request.key, UNSET)
             )
             failed = takewhile(lambda other: not other.call.is_ok, earlier)
-            since = min((other.start for other in failed), default=request.start)
+            since = min((other.end for other in failed), default=request.end)
 
         if failure.symptom is ServiceSymptom.UNHEALTHY:
             code = FindingCode.NODE_UNHEALTHY

@@ -117,21 +117,25 @@ class RequestLedger:
     def _find_alternatives(self, requests: Sequence[LedgerEntry]) -> None:
         """Tell the failures of single nodes from those of the system, for one kind of operation.
 
-        The system was down until the last failure at the node that served next. At the end of the
-        history, the node that served last takes its place. A refusal before then is an error: a
-        cluster without a leader does not serve, however politely its nodes say so.
+        The system was down from the first failure at the node that had served last, until the last
+        failure at the node that served next. A refusal in that time is an error, because a cluster
+        without a leader does not serve.
         """
-        server = next((request for request in reversed(requests) if request.is_served), None)
-        for request in reversed(requests):
-            if request.is_served:
-                server = request
-            elif server is None or request.route == server.route:
-                server = None
-            else:
-                request.has_alternative = True
+        for ordered in (requests, reversed(requests)):
+            server = None
+            for request in ordered:
+                if request.is_served:
+                    server = request
+                elif server is None or request.route == server.route:
+                    server = None
+                else:
+                    request.has_alternative = True
+
+        for request in requests:
+            if request.has_alternative and self.is_refusal(request):
                 # A node that does not answer refuses only if the plan says so.
                 is_declared = request.code in self.report.declared_refusals
-                if is_declared or (request.outcome is Outcome.ERROR and self.is_refusal(request)):
+                if is_declared or request.outcome is Outcome.ERROR:
                     request.outcome = Outcome.REFUSED
 
 

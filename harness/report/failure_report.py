@@ -237,7 +237,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     recording = _load_failure_recording(run.directory, failures)
     steps = describe_ranked_steps(recording)
     divergence = recording.divergence
-    prior_faults = [fault for fault in faults if fault.start <= failure_time]
+    prior_faults = [fault for fault in faults if fault.onset <= failure_time]
     fault_events = nemesis_events(history)
     unconfirmed = _describe_unconfirmed_faults(fault_events, failure_time)
     latest_faults = [_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]]

@@ -57,7 +57,7 @@ def select_stacks(
             )
     for dump in dumps:
         node = dump[0].node
-        source = f"while it did not serve; in full in {node}/node.log, from line {dump[0].number}"
+        source = f"while it did not serve; see {node}/node.log, from line {dump[0].number}"
         text = condense_dump("\n".join(line.text for line in dump[1:-1]))
         stacks.setdefault(node, ReportedStacks(node, source, text))
     return tuple(stacks.values())[:MAX_NODES]

@@ -48,11 +48,13 @@ from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.package import compose_packages
+from weaklink.systems import STATE_MACHINE_SYSTEMS
 from weaklink.workloads.service_check import ServiceCheck, ServiceCheckSettings, await_health
 from weaklink.workloads.watcher import WorkloadWatcher
 
-LIVE_ROUNDS = 10
-SIMULATED_ROUNDS = 2
+ROUNDS = 10  # How often the service check must pass in a row.
+# Simulations of the bundled systems must be cheap, and their `liveness` check sees each timeout.
+BUNDLED_ROUNDS = 2
 # The service check sends a program its requests at the plan's rate, within these bounds.
 MIN_CHECK_INTERVAL = 10 * MS
 MAX_CHECK_INTERVAL = 100 * MS
@@ -219,9 +221,10 @@ class GeneratorBuilder:
         if self._is_users_program():  # It may limit the rate of requests.
             interval = round(SECOND / self._plan.resolve_rate(built.workload.rate))
             interval = min(max(interval, MIN_CHECK_INTERVAL), MAX_CHECK_INTERVAL)
+        is_bundled = self._plan.system.name in STATE_MACHINE_SYSTEMS
         settings = ServiceCheckSettings(
             nodes=[node for node in built.nodes if can_name_nodes or node in self._report.homes],
-            rounds=LIVE_ROUNDS if self._runs_processes else SIMULATED_ROUNDS,
+            rounds=BUNDLED_ROUNDS if is_bundled and not self._runs_processes else ROUNDS,
             interval=interval,
             timeout=self._timeout,
         )

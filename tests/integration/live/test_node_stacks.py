@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from msgspec import Struct
 from msgspec.structs import replace
+from weaklink.harness.generator.stacks import request_stacks
 
 from tests.integration.live.test_run_isolation import wait_until
 from tests.support.conformance.scenario import GetView, InjectActions, ScenarioStep, WaitFor
@@ -22,7 +23,6 @@ from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.drivers.live.hosts.stack_dump import dump_stacks, read_core_stack
 from weaklink.harness.generator.base import NOTHING, Context, GeneratorStep
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.generator.stacks import request_stacks
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.report.stacks import condense_dump, select_stacks
 from weaklink.harness.runner.building.build import assemble_test

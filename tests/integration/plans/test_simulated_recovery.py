@@ -7,12 +7,15 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.state_machine import Effect
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.systems import toy
+from weaklink.systems.zookeeper.message import SetData
+from weaklink.systems.zookeeper.server import ZooKeeperServer
 
 PLAN = {
     "system": "toy",
@@ -50,3 +53,31 @@ def test_outage_during_a_fault_is_shown_and_can_be_bounded() -> None:
     assert failed.results["limits"].has_code(FindingCode.OUTAGE_TOO_LONG)
     for result in (passed, failed):
         assert "during kill all" in result.evidence.longest_outage
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("timeout", ["1s", "60s"])
+@pytest.mark.parametrize("hang", [100 * MS, 50 * SECOND])
+def test_one_write_must_not_hang_after_the_faults(
+    hang: int, timeout: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    handle_request = ZooKeeperServer._on_request
+    victims: dict[str, int] = {}
+
+    def ignore_one_session(server: Any, source: str, request: Any) -> None:
+        if not victims and server.now > 10 * SECOND and isinstance(request.body, SetData):
+            victims[request.session] = server.now + hang
+        if server.now >= victims.get(request.session, 0):
+            handle_request(server, source, request)
+
+    monkeypatch.setattr(ZooKeeperServer, "_on_request", ignore_one_session)
+    plan = PLAN | {
+        "system": {"name": "zookeeper", "read_mode": "sync", "timeout": timeout},
+        "nodes": 3,
+        "nemesis": [{"fault": "kill", "targets": "n1", "at": "1s", "duration": "1s"}],
+        "time_limit": "12s",
+    }
+    result = run_plan(load_plan(plan), RunOptions(findings_only=True))
+    codes = [finding.code for check in result.results.values() for finding in check.findings]
+    assert victims
+    assert codes == ([FindingCode.REQUEST_HUNG] if hang > SECOND else [])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import count
 from random import Random
 from typing import Any
 
@@ -94,6 +95,7 @@ class PatchedClient:
         self._client = client
         self._home = home
         self._behavior = behavior
+        self._request_numbers = count()
         self._rejections: list[Op] = []
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
@@ -111,12 +113,16 @@ class PatchedClient:
         )
         if writes and blocks_writes:
             return info(op, "timeout")
-        needs_leader = behavior is Behavior.LEADER_ONLY or (
+        is_victim = (op.node or self._home) == VICTIM and now >= ONSET
+        if behavior is Behavior.INTERMITTENT and is_victim and next(self._request_numbers) % 5 < 2:
+            return fail(op, "status-500")
+        needs_leader = behavior in (Behavior.LEADER_ONLY, Behavior.FOLLOWERS_BREAK) or (
             behavior is Behavior.LEADER_ONLY_READS and not writes
         )
         leader = VICTIM if now < ONSET else "n3"
         if needs_leader and (op.node or self._home) != leader:
-            return fail(op, "not-leader")
+            is_broken = behavior is Behavior.FOLLOWERS_BREAK and now >= ONSET
+            return fail(op, "status-500" if is_broken else "not-leader")
         return None
 
     def receive(self, source: str, message: Message, now: Nanos) -> Iterable[Effect]:

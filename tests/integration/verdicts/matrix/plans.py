@@ -79,7 +79,11 @@ def build_plan(combination: Combination, directory: Path) -> dict[str, Any]:
     elif combination.clients == "pinned" and plan["nemesis"]:
         plan["pinned_clients"] = {"readers": 2}
 
-    if combination.behavior in (Behavior.LEADER_ONLY, Behavior.LEADER_ONLY_READS):
+    if combination.behavior in (
+        Behavior.LEADER_ONLY,
+        Behavior.LEADER_ONLY_READS,
+        Behavior.FOLLOWERS_BREAK,
+    ):
         plan["thresholds"]["reads_per_node"] = 0
     if combination.behavior is Behavior.FIRST_ELECTION and combination.driver == "sim":
         # The first election is longer than this limit, and a delay of 1 ms causes no outage.

@@ -76,6 +76,8 @@ class StoreClient:
                 if isinstance(response, dict):
                     results = {"txn": response["results"], "read": response["latest"]}
                     return ok(op, results.get(op.f, op.value), node=node.name)
+                if response not in ("no leader", "not the leader"):
+                    return fail(op, "status-500")
                 error = "not-leader"
             self._nodes.append(self._nodes.pop(0))
         return fail(op, error)

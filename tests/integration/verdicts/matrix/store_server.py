@@ -19,11 +19,13 @@ import threading
 import time
 from enum import StrEnum
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 VICTIM = "n2"
 ONSET_S = 2.5  # After the first request.
+BREAKAGE_S = 7.0  # Refusals prolong the baseline, which would measure an earlier error as one.
 ELECTION_S = 1.5
 LAGGING_DUMPS = 8  # How many dumps a lagging follower needs to catch up.
 
@@ -37,6 +39,8 @@ class Behavior(StrEnum):
     LOSES_WRITES = "loses-writes"
     NO_WRITES = "no-writes"
     WRITES_STOP = "writes-stop"
+    FOLLOWERS_BREAK = "followers-break"  # They refuse at first, and later all give another error.
+    INTERMITTENT = "intermittent"
 
     LEADER_ONLY = "leader-only"
     LEADER_ONLY_READS = "leader-only-reads"
@@ -56,6 +60,7 @@ class Replica:
         self._log_path = directory / "log"
         self._start_path = directory / "start"
         self._dumps = 0
+        self.request_numbers = count()
 
     def measure_elapsed_s(self) -> float:
         """Return the time since any node got its first request."""
@@ -120,8 +125,12 @@ class Handler(BaseHTTPRequestHandler):
         if replica.shows(Behavior.DEAF) or (writes and blocks_writes):
             threading.Event().wait()
 
+        if replica.shows(Behavior.INTERMITTENT) and next(replica.request_numbers) % 5 < 2:
+            self._respond(500, "pool exhausted")
+            return
+
         leader = VICTIM if elapsed_s < ONSET_S else "n3"
-        needs_leader = behavior is Behavior.LEADER_ONLY or (
+        needs_leader = behavior in (Behavior.LEADER_ONLY, Behavior.FOLLOWERS_BREAK) or (
             behavior is Behavior.LEADER_ONLY_READS and not writes
         )
         if behavior is Behavior.FIRST_ELECTION and elapsed_s < ELECTION_S:
@@ -131,6 +140,8 @@ class Handler(BaseHTTPRequestHandler):
             values = results[0][2]
             latest = values[-1] if not writes and values else None
             self._respond(200, {"results": results, "latest": latest})
+        elif behavior is Behavior.FOLLOWERS_BREAK and elapsed_s >= BREAKAGE_S:
+            self._respond(500, "internal error")
         elif self.members:
             self._respond(307, "not the leader", Location=f"http://{self.members[leader]}/txn")
         else:

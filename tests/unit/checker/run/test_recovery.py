@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from tests.support.fakes.generator_runner import run_generator
 from tests.support.fakes.scripted_store import RESTART, StoreRequest, StoreScript, run_script
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
@@ -14,15 +17,12 @@ from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.building import generators
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.runner.building.build import assemble_test, load_plan
+from weaklink.harness.search.shrinker import extract_applied_faults, make_failing_run
 
 FIXED_KEYS = {"name": "register", "writes_per_key": "unlimited"}
 NO_SEQUENCE = "tests.support.fakes.scripted_store:register_without_sequence"
-
-
-@pytest.fixture(autouse=True)
-def use_live_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(generators, "SIMULATED_ROUNDS", generators.LIVE_ROUNDS)
 
 
 def judge(script: StoreScript, **keys: Any) -> str:
@@ -298,3 +298,32 @@ def test_history_without_a_service_check_gets_only_figures() -> None:
     result = AvailabilityChecker().check(imported, UnlimitedBudget())
     assert result.verdict == "valid" and "recovery_ns" not in result.data
     assert result.data["longest_ns"] > 20 * SECOND
+
+
+def test_shrinker_gives_faults_the_times_of_the_plan() -> None:
+    _, history = run_script(lambda request: request.op.time < 4 * SECOND and "status-503")
+    plan = load_plan({"system": "toy", "workload": "register", "nemesis": [RESTART]})
+    run = make_failing_run(plan, history, None, None)
+    [fault] = extract_applied_faults(plan, run.history)
+    assert fault.options["at"] == "2s"
+
+
+@pytest.mark.parametrize(
+    ("removed", "added", "verdict"),
+    [("n2", 0, "valid"), ("n3", 0, "invalid"), ("n2", 1, "invalid")],
+)
+def test_only_a_removed_member_need_not_serve(removed: str, added: int, verdict: str) -> None:
+    def respond(op: Op, rng: Random) -> Op:
+        if op.is_client:
+            node = op.node or f"n{int(op.process) % 3 + 1}"
+            return fail(op, "unavailable") if node == "n2" else ok(op, op.value)
+        report = {"fault": "membership", "package": op.value["package"], "targets": [removed]}
+        if op.f == "shrink":
+            return replace(op, value=report | {"state": "installed", "evidence": {"removed": 1}})
+        return replace(op, value=report | {"state": "healed", "evidence": {"added": added}})
+
+    fault = {"fault": "membership", "at": "1s", "duration": "1s"}
+    plan = {"system": "raft", "workload": "register", "concurrency": 3, "time_limit": "3s"}
+    test = assemble_test(load_plan(plan | {"nemesis": [fault]}))
+    history = History(run_generator(test.generator, 3, respond=respond))
+    assert AvailabilityChecker().check(history, UnlimitedBudget()).verdict == verdict

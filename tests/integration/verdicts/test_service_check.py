@@ -1,0 +1,57 @@
+"""The parts of the service check that only the live driver has."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.verdicts.matrix.store_adapter import Store
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.history.history import History
+from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_result import RunResult
+
+pytestmark = pytest.mark.live
+
+
+class UnhealthyStore(Store):
+    """Serves all requests, but n2 passes its health check only until the first write."""
+
+    async def ready(self, node: NodeAddress) -> bool:
+        return node.name != "n2" or not (Path(self._arguments[0]) / "log").exists()
+
+
+def run_store(store: type[Store], directory: Path) -> tuple[RunResult, History]:
+    system = {"directory": str(directory), "behavior": "first-election", "fails_over": False}
+    plan: dict[str, Any] = {
+        "system": {"name": f"{store.__module__}:{store.__name__}", **system},
+        "workload": {"name": "register", "keys": 1},
+        "driver": "live",
+        "nodes": 2,
+        "time_limit": "1s",
+        "recovery_time": "1ms",
+    }
+    histories = []
+    options = RunOptions(
+        findings_only=True, on_checked=lambda history, _: histories.append(history)
+    )
+    return run_plan(load_built_plan(plan), options), histories[0]
+
+
+def test_node_that_serves_must_also_pass_its_health_check(tmp_path: Path) -> None:
+    run, _ = run_store(UnhealthyStore, tmp_path)
+    [finding] = run.results["availability"].findings
+    assert (finding.code, finding.details["nodes"]) == ("node-unhealthy", ["n2"])
+
+
+def test_replicas_are_compared_before_the_check_overwrites_their_data(tmp_path: Path) -> None:
+    _, history = run_store(Store, tmp_path)
+    last_stage = history.observations("stage")[-1]
+    late_values = {op.value for op in history.ops[last_stage.index :] if op.f == "write"}
+    compared_values = {value for _, _, value in history.node_states["n1"].state}
+    assert late_values and compared_values
+    assert late_values.isdisjoint(compared_values)
