@@ -26,7 +26,7 @@ from weaklink.harness.analysis.outages import find_failure_series
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import Outcome, may_block
+from weaklink.harness.client.served import Outcome, is_local, may_block
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.service_check import (
@@ -413,6 +413,7 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
             for other in reversed(ledger.requests)
             if other.end <= request.start
             and other.call.is_ok
+            and not is_local(other.call.invoke)
             and other.operation != request.operation
         )
         return (
