@@ -51,11 +51,13 @@ class CounterRecipeSettings(Struct, frozen=True):
         retry_timeout: How long an operation is retried.
         think_time: The delay between an increment's read and its write.
         op_timeout: The time limit for a whole operation.
+        waits_for_turn: Whether `retry_timeout` starts again whenever another client has won.
     """
 
     retry_timeout: Nanos
     think_time: Nanos
     op_timeout: Nanos
+    waits_for_turn: bool = False
 
 
 class CounterRecipeClient(RecipeClient):
@@ -96,6 +98,7 @@ class CounterRecipeClient(RecipeClient):
         `busy`. On success, the completion has the new value and the zxid of the write.
         """
         path = counter_path(op.key)
+        highest = 0
         while True:
             read_result = yield from self.read_versioned(path)
             if read_result.type != OK and read_result.code != "no-node":
@@ -106,6 +109,9 @@ class CounterRecipeClient(RecipeClient):
             if self.settings.think_time:
                 yield RecipeSleep(self.settings.think_time)
             value = 1 + (read_result.value[0] if read_result.type == OK else 0)
+            if self.settings.waits_for_turn and value > highest:
+                highest = value
+                deadline = self.now + self.settings.retry_timeout
             write_result = yield from self.write_if_unchanged(path, value, read_result)
             if write_result.type == OK:
                 return complete_ok(op, value, write_result)
@@ -218,8 +224,9 @@ class CounterHerdOptions(RecipeOptions):
 
 def counter_herd(options: CounterHerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload in which every client increments once."""
-    long_timeout = 100_000 * SECOND
-    settings = CounterRecipeSettings(long_timeout, options.think_time, long_timeout)
+    settings = CounterRecipeSettings(
+        60 * SECOND, options.think_time, 100_000 * SECOND, waits_for_turn=True
+    )
     ops = [invoke(f, key=1) for f in ("increment", "requests")]
     return Workload(
         name="counter-herd",

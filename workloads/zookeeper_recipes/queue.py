@@ -55,7 +55,7 @@ TakeAttempt = Generator[Any, Any, Op | None]  # Returns the take's completion, o
 
 REQUIRED_OPERATIONS = frozenset({"create", "delete", "getChildren", "getData", "sync"})
 SEQUENCE_DIGITS = 10
-MAX_DRAIN_FAILURES = 50  # Per queue. Counts final takes that are neither ok nor empty.
+MAX_DRAIN_FAILURES = 50  # Per queue. Counts final takes that fail, or repeat an item.
 EMPTY_QUEUE_CODE = "no-node"  # The error code of a take that found no item.
 
 
@@ -205,6 +205,7 @@ class QueueDrainGenerator:
 
     def __init__(self, keys: Sequence[int]) -> None:
         self._attempts_left = dict.fromkeys(keys, MAX_DRAIN_FAILURES)
+        self._taken: set[tuple[Any, str]] = set()
 
     def __call__(self, ctx: gen.Context) -> Op | None:
         """Return the next take, or None when no queue remains to be drained."""
@@ -213,12 +214,12 @@ class QueueDrainGenerator:
         return None if key is None else invoke("take", process=process, key=key)
 
     def on_event(self, event: Op) -> None:
-        """Stop draining a queue once it is empty, or once too many takes have failed."""
-        if (
-            event.f != "take"
-            or event.type in ("invoke", OK)
-            or event.key not in self._attempts_left
-        ):
+        """Stop draining a queue once it is empty, or once too many takes got no new item."""
+        if event.f != "take" or event.type == "invoke" or event.key not in self._attempts_left:
+            return
+        item = (event.key, str(event.value))
+        if event.type == OK and item not in self._taken:
+            self._taken.add(item)
             return
         self._attempts_left[event.key] -= 1
         if event.code == EMPTY_QUEUE_CODE or not self._attempts_left[event.key]:
