@@ -132,7 +132,7 @@ class EtcdOpGenerator:
             self._revision = max(self._revision, output.revision)
             self._last_seen |= {kv.key: kv for kv in (output.range and output.range.kvs) or ()}
 
-    def watch_remaining(self, ctx: gen.Context) -> Op:
+    def watch_remaining(self, ctx: gen.Context | None = None) -> Op:
         """Return a watch operation on all keys, for the revisions not yet watched.
 
         The watch starts at the first revision that earlier watches on all keys did not reach.
@@ -143,7 +143,7 @@ class EtcdOpGenerator:
         return invoke(etcd_report.WATCH_F, to_builtins(request), key="all")
 
     def check_service(self, _key: Any) -> ServiceSteps:
-        """Read all keys, grant a lease, write a key with it, watch that write, and revoke it."""
+        """Read all keys, grant a lease, write a key with it, watch that, revoke, and compact."""
 
         def make_grant() -> Op:
             request = etcd_report.LeaseGrantRequest(next(self._ids))
@@ -156,11 +156,20 @@ class EtcdOpGenerator:
 
         yield ServiceStep(_make_invocation("range", EtcdRequest("range", FULL_RANGE)))
         lease = (yield ServiceStep(make_grant)).invoke.value["LeaseGrant"]["LeaseID"]
-        revision = convert((yield ServiceStep(make_put)).result, etcd_report.EtcdResponse).revision
-        watch = etcd_report.WatchRequest(SERVICE_CHECK_KEY, revision)
-        yield ServiceStep(invoke(etcd_report.WATCH_F, to_builtins(watch)), bool)
+        yield ServiceStep(make_put)
+        watch = yield ServiceStep(self.watch_remaining(), bool)
+        self.on_event(watch.invoke)
+        self.on_event(watch.last_op)
         revoke = EtcdRequest("leaseRevoke", lease_revoke=etcd_report.LeaseRevokeRequest(lease))
         yield ServiceStep(_make_invocation("revoke", revoke))
+
+        watched = self._first_unwatched - 1  # The final watch needs the later revisions.
+        if watched > 1:
+            self._compacted_revision = watched
+            compact = EtcdRequest("compact", compact=etcd_report.CompactRequest(watched))
+            yield ServiceStep(_make_invocation("compact", compact))
+            discarded = RangeRequest(SERVICE_CHECK_KEY, revision=watched - 1)
+            yield ServiceStep(_make_invocation("range", EtcdRequest("range", discarded)))
 
     def _random_watch(self) -> Op:
         """Return an operation that watches one random key, or all keys, from a past revision."""

@@ -46,7 +46,7 @@ class LeaseLockClient(OpAdapter):
     _token: int | None = None  # None if the client does not hold the lock.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Run an `acquire`, `write` or `release` operation."""
+        """Run an `acquire`, `write`, `read` or `release` operation."""
         if op.f == "acquire":
             acquired: Op = yield SubOp("lock", key=op.key)
             if acquired.type != OK:
@@ -61,6 +61,11 @@ class LeaseLockClient(OpAdapter):
             if released.type != OK:
                 return _propagate_failure(op, released)
             return complete_ok(op, {"requests": 1}, released)
+        if op.f == "read":
+            read: Op = yield SubOp("read", key=f"under-{op.key}")
+            if read.type != OK:
+                return _propagate_failure(op, read)
+            return complete_ok(op, read.value[1:] if read.value else [None], read)
 
         yield RecipeSleep(self.settings.hold_time)
         f = "write-locked" if self.settings.fenced else "write"
@@ -101,7 +106,7 @@ def build_lease_lock_workload(
     return Workload(
         name="lease-lock",
         required_operations=frozenset(
-            {"lock", "unlock", "write-locked" if options.fenced else "write"}
+            {"lock", "unlock", "read", "write-locked" if options.fenced else "write"}
         ),
         generator=FeedbackGenerator(source, gen.to_generator(source)),
         final_generator=final_lock_generator(source, keys),

@@ -93,6 +93,13 @@ COUNTER_RPCS: RpcSpecs = {
 TXN_RPCS: RpcSpecs = {
     "txn": (lambda op: {"txn": op.value}, ResponseField("txn", list[tuple[str, Any, Any]]))
 }
+OFFSET_RPCS: RpcSpecs = {
+    "commit_offsets": (lambda op: {"offsets": op.value}, None),
+    "list_committed_offsets": (
+        lambda op: {"keys": op.value},
+        ResponseField("offsets", OFFSETS_TYPE),
+    ),
+}
 RPCS_BY_WORKLOAD: Mapping[str, RpcSpecs] = {
     "echo": {"echo": (lambda op: {"echo": op.value}, ResponseField("echo"))},
     "unique-ids": {"generate": (_no_fields, ResponseField("id"))},
@@ -114,7 +121,7 @@ RPCS_BY_WORKLOAD: Mapping[str, RpcSpecs] = {
     "txn-list-append": TXN_RPCS,
     "txn-rw-register": TXN_RPCS,
 }
-READ_ONLY_OPS = frozenset({"read", "poll", "assign"})
+READ_ONLY_OPS = frozenset({"read", "poll", "assign", "list_committed_offsets"})
 
 
 class MaelstromWorkloadClient(RecipeClient):
@@ -462,14 +469,17 @@ class MaelstromKafkaClient(MaelstromWorkloadClient):
     """A client that sends messages to logs, and polls the logs that are assigned to it."""
 
     def __init__(self, inner: ClientStateMachine, client_id: NodeId, rng: Random) -> None:
-        super().__init__(inner, client_id, rng)
+        super().__init__(inner, client_id, rng, OFFSET_RPCS)
         self._next_offsets: dict[str, int] = {}  # The next offset to poll, by log.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Run an `assign`, `send` or `poll` operation.
 
         A newly assigned log starts at its committed offset. Each poll commits the offsets it read.
+        The service check also sends the requests in `OFFSET_RPCS` by themselves.
         """
+        if op.f in OFFSET_RPCS:
+            return (yield from super().run(op, now))
         if op.f == "assign":
             response = yield from self.call_rpc(
                 op,
@@ -545,6 +555,17 @@ def build_kafka_workload(
             return invoke("poll", [["poll"]])
         return invoke("send", [["send", rng.choice(logs), next(messages)]])
 
+    def check_service(log: str) -> ServiceSteps:
+        poll = yield from send_and_poll(log, messages)
+        # A poll succeeds even if its commit fails, because it has received the messages.
+        offsets = {key: max(pair[0] for pair in pairs) for key, pairs in poll.result[0][1].items()}
+        yield ServiceStep(invoke("commit_offsets", offsets), client=poll.invoke.process)
+        yield ServiceStep(
+            invoke("list_committed_offsets", list(offsets)),
+            lambda found: all((found or {}).get(key, -1) >= offsets[key] for key in offsets),
+            client=poll.invoke.process,
+        )
+
     poller = FinalPollGenerator()
     assign_all = gen.until_ok(gen.repeat(invoke("assign", logs)))
     final_polls = FeedbackGenerator(poller, gen.limit(MAX_FINAL_POLLS, gen.to_generator(poller)))
@@ -560,7 +581,7 @@ def build_kafka_workload(
             )
         ),
         wrap_client=MaelstromKafkaClient,
-        service_sequence=ServiceSequence(lambda log: send_and_poll(log, messages), lambda: logs),
+        service_sequence=ServiceSequence(check_service, lambda: logs),
     )
 
 

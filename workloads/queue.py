@@ -132,12 +132,14 @@ def _make_queue_factory(
 
         def check_service(key: int) -> ServiceSteps:
             enqueue = yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
-            for _ in range(MAX_BACKLOG):
+            seen: list[Any] = [None]  # A value may come twice, but the queue must then move on.
+            while len(seen) <= MAX_BACKLOG and enqueue.invoke.value not in seen:
                 dequeue = yield ServiceStep(
-                    invoke("dequeue", key=key), lambda value: value is not None
+                    invoke("dequeue", key=key), lambda value: value not in seen
                 )
-                if dequeue.result == enqueue.invoke.value:
-                    return
+                seen.append(dequeue.result)
+            if drain_at_end:  # Draining an empty queue would not show whether the drain works.
+                yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
 
         drains = [invoke("drain", key=key) for key in keys]
         return Workload(

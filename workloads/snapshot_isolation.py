@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
-from itertools import count
+from itertools import count, islice
 from random import Random
 from typing import Annotated, Any
 
@@ -224,13 +224,17 @@ def build_adya_workload(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: R
     def check_service(_key: Any) -> ServiceSteps:
         yield ServiceStep(lambda: invoke("insert", [next(keys), EXCLUSIVE_ROWS[0]]))
 
+    def insert_pairs(new_keys: Iterable[int]) -> gen.Generator:
+        return gen.to_generator(
+            invoke("insert", [key, row]) for key in new_keys for row in EXCLUSIVE_ROWS
+        )
+
     return Workload(
         name="adya",
         required_operations=frozenset({"txn"}),
-        generator=gen.to_generator(
-            invoke("insert", [k, row]) for k in keys for row in EXCLUSIVE_ROWS
-        ),
-        final_generator=None,
+        generator=insert_pairs(keys),
+        # Only the rejection of its rival shows that an insert has an effect.
+        final_generator=insert_pairs(islice(keys, 1)),
         checkers={"adya": WriteSkewChecker()},
         wrap_client=AdyaInsertClient,
         workload_operations=frozenset({"insert"}),

@@ -39,6 +39,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
 
 TXN_OPS = ("send", "poll", "txn")
+UNCHECKED_OPS = ("crash", "debug-topic-partitions", "commit_offsets", "list_committed_offsets")
 ASSIGN_OPS = ("assign", "subscribe")
 # Other producers may write between the messages of a transaction.
 ALLOWED_ANOMALIES = frozenset({"int-send-skip"})
@@ -82,7 +83,7 @@ class KafkaChecker(IndependentChecker):
     """
 
     name = "kafka"
-    operations = (*TXN_OPS, *ASSIGN_OPS, "crash", "debug-topic-partitions")
+    operations = (*TXN_OPS, *ASSIGN_OPS, *UNCHECKED_OPS)
 
     def __init__(self, *, has_final_read: bool = False) -> None:
         super().__init__()

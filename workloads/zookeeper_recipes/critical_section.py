@@ -497,9 +497,15 @@ class LockOpGenerator:
             acquire = yield ServiceStep(invoke(self.acquire_f, key=key), may_be_rejected=doubt)
             holder = acquire.invoke.process
             release = invoke(self.release_f, key=key)
+            value = next(self._values)
             for f in critical_ops:
-                value = next(self._values) if f == "write" else None
-                yield ServiceStep(invoke(f, value, key=key), client=holder, cleanup=release)
+                request = invoke(f, value if f == "write" else None, key=key)
+                yield ServiceStep(request, client=holder, cleanup=release)
+            if "write" in critical_ops:  # The checkers only judge the order of the writes.
+                read = invoke("read", key=key)
+                yield ServiceStep(
+                    read, lambda parts: value in parts, client=holder, cleanup=release
+                )
             yield ServiceStep(release, client=holder)
 
         releases = gen.concat(self.next_final_release, gen.synchronize(None))

@@ -55,7 +55,7 @@ class ElectionCandidate(ScalableLock):
         return self.session_lost
 
     def run(self, op: Op, now: int) -> RecipeCoroutine:
-        """Run a `lead`, `write` or `resign` operation."""
+        """Run a `lead`, `write`, `read` or `resign` operation."""
         if op.f == "lead":
             completion = yield from self.acquire(op)
             if completion.code == "busy":
@@ -63,6 +63,8 @@ class ElectionCandidate(ScalableLock):
             return completion
         if self.token is None:
             return fail(op, ["not-sent", NOT_LEADER_MESSAGE])
+        if op.f == "read":
+            return (yield from self.read(op))
         if op.f == "write":
             completion = yield from self.write(op)
             return self._step_down(op) if completion.type == FAIL and self.must_stop else completion
