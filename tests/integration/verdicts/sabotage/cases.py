@@ -1,0 +1,158 @@
+"""Each workload with its operations, the ways to break them, and the plan that runs it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from itertools import product
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.integration.verdicts.sabotage import stores
+from tests.integration.verdicts.sabotage.broken_operations import Defect, ModelSystem, Saboteur
+from weaklink.harness.generator.script import EventTap
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.generators import GeneratorBuilder
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_result import RunResult
+from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
+
+MODEL_SYSTEM = f"{ModelSystem.__module__}:{ModelSystem.__name__}"
+
+
+class Onset(StrEnum):
+    START = "start"
+    HEALING = "healing"  # The workload continues for a second.
+    END = "end"  # The fault heals at the time limit, so only the stages after it can notice.
+
+
+class Subject(NamedTuple):
+    """A workload's store, or None for ZooKeeper, the operations that it gets, and the options."""
+
+    store: type[stores.Store] | None
+    operations: str
+    options: Mapping[str, Any] = {}
+
+
+_TXNS = "read-only-txn writing-txn"
+_ZNODES = "create delete exists getChildren getData setData"
+_BRIEF = {"retry_timeout": "1s"}
+# A name is `[table.]workload[+variant]`, where the table is a key of `WORKLOADS_BY_SYSTEM`.
+SUBJECTS = {
+    "register": Subject(stores.KvStore, "read write"),
+    "cas-register": Subject(stores.KvStore, "read write cas"),
+    "kv": Subject(stores.KvStore, "read write cas append increment"),
+    "append": Subject(stores.TxnStore, _TXNS),
+    "rw-register": Subject(stores.TxnStore, _TXNS),
+    "bank": Subject(stores.TxnStore, _TXNS),
+    "long-fork": Subject(stores.TxnStore, _TXNS),
+    "adya": Subject(stores.TxnStore, "writing-txn"),
+    "sequential": Subject(stores.KvStore, "read write"),
+    "causal": Subject(stores.KvStore, "read write"),
+    "jepsen:counter": Subject(stores.TxnStore, _TXNS),
+    "set-full": Subject(stores.TxnStore, _TXNS),
+    "comments": Subject(stores.TxnStore, _TXNS),
+    "causal-reverse": Subject(stores.TxnStore, _TXNS),
+    "total-queue": Subject(stores.TxnStore, _TXNS),
+    "total-queue+native": Subject(stores.QueueStore, "enqueue dequeue drain"),
+    "unordered-queue": Subject(stores.TxnStore, "writing-txn"),
+    "unordered-queue+native": Subject(stores.QueueStore, "enqueue dequeue"),
+    "kafka": Subject(stores.TxnStore, _TXNS),
+    "kafka+native": Subject(stores.LogStore, "send poll assign"),
+    "load": Subject(stores.KvStore, "read write", {"read_ratio": 0.5}),
+    "set": Subject(stores.KvStore, "add elements"),
+    "lease-lock": Subject(stores.LockStore, "lock write unlock read", {"hold_time": "10ms"}),
+    "etcd-robustness": Subject(stores.EtcdStore, "range transact grant revoke compact follow"),
+    "program.cas-register": Subject(stores.KvStore, "read write cas"),
+    "program.queue": Subject(stores.QueueStore, "enqueue dequeue"),
+    "program.counter": Subject(stores.CounterStore, "add read"),
+    "program.bank": Subject(stores.BankStore, "transfer read"),
+    "program.lock": Subject(stores.LockStore, "acquire release"),
+    "maelstrom.broadcast": Subject(stores.MaelstromStore, "broadcast read"),
+    "maelstrom.echo": Subject(stores.MaelstromStore, "echo"),
+    "maelstrom.g-counter": Subject(stores.MaelstromCounterStore, "add read"),
+    "maelstrom.g-set": Subject(stores.MaelstromStore, "add read"),
+    "maelstrom.kafka": Subject(
+        stores.MaelstromStore, "send poll commit_offsets list_committed_offsets"
+    ),
+    "maelstrom.lin-kv": Subject(stores.MaelstromStore, "read write cas"),
+    "maelstrom.pn-counter": Subject(stores.MaelstromCounterStore, "add read"),
+    "maelstrom.txn-list-append": Subject(stores.MaelstromStore, _TXNS),
+    "maelstrom.txn-rw-register": Subject(stores.MaelstromStore, _TXNS),
+    "maelstrom.unique-ids": Subject(stores.MaelstromStore, "generate"),
+    "tree": Subject(None, f"{_ZNODES} multi sync close"),
+    "lock": Subject(None, _ZNODES, _BRIEF),
+    "herd": Subject(None, "create delete exists"),
+    "counter": Subject(None, "create getData setData sync", _BRIEF),
+    "counter-herd": Subject(None, "create getData setData sync"),
+    "config": Subject(None, "create delete exists getData setData", _BRIEF),
+    "queue": Subject(None, "create delete getChildren getData sync", _BRIEF),
+    "list-append": Subject(None, "getData multi", _BRIEF),
+    "election": Subject(None, _ZNODES, _BRIEF),
+    "barrier": Subject(None, "create delete exists getChildren setData", {"size": 3}),
+}
+# These send one round of requests at the start, so they cannot show a recovery, and get no fault.
+ONE_ROUND = ("herd", "counter-herd")
+
+
+def list_onsets(subject: str) -> list[Onset]:
+    return [Onset.START] if subject in ONE_ROUND else list(Onset)
+
+
+class Case(NamedTuple):
+    subject: str
+    operation: str
+    defect: Defect
+    onset: Onset
+
+    def __str__(self) -> str:
+        return "/".join(self)
+
+    def create_saboteur(self) -> Saboteur:
+        return Saboteur(self.operation, self.defect, awaits_healing=self.onset is not Onset.START)
+
+
+CASES = [
+    Case(name, *combination)
+    for name, subject in SUBJECTS.items()
+    for combination in product(subject.operations.split(), Defect, list_onsets(name))
+]
+
+
+def find_workload(subject: str) -> tuple[Any, str]:
+    """Return the table of workloads that a subject uses, and its name in that table."""
+    table, _, name = subject.partition("+")[0].rpartition(".")
+    return WORKLOADS_BY_SYSTEM[table] if table else REGISTRY, name
+
+
+def run_subject(subject: str, onset: Onset, saboteur: Saboteur) -> RunResult:
+    """Run a whole plan with one fault in the simulator."""
+    store, _, options = SUBJECTS[subject]
+    table, workload = find_workload(subject)
+    duration = "2s" if onset is Onset.END else "1s"
+    plan = {
+        "system": {"name": MODEL_SYSTEM, "store": store.__name__} if store else "zookeeper",
+        "driver": "sim",
+        "driver_options": {"latency": "5ms"},  # Some recipes retry without a pause.
+        "seed": 1,
+        "workload": {"name": workload, **options},
+        "nemesis": [{"fault": "pause", "targets": "n3", "at": "1s", "duration": duration}],
+        "time_limit": "3s",
+        "rate": 40,
+        "concurrency": 3,
+        # A lack of operations must not be what keeps a broken system from passing.
+        "thresholds": {"min_ok_ops": 1, "min_ok_ops_during_faults": 0, "reads_per_node": 0},
+    }
+    if subject in ONE_ROUND and onset is Onset.START:
+        del plan["nemesis"]
+    build = GeneratorBuilder.build
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(WORKLOADS_BY_SYSTEM, MODEL_SYSTEM, table)
+        patch.setattr(
+            GeneratorBuilder, "build", lambda self: EventTap(build(self), saboteur.on_event)
+        )
+        if store:  # Otherwise only systems with real processes get a baseline.
+            patch.setattr(GeneratorBuilder, "_awaits_startup", lambda _: True)
+        return run_plan(load_plan(plan), RunOptions(hook=saboteur, findings_only=True))

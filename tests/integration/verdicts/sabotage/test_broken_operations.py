@@ -1,0 +1,118 @@
+"""No system passes if one of its operations always fails, is always rejected, or is ignored.
+
+The oracle is the construction: each system differs from a control that passes by one defect.
+"""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.integration.verdicts.sabotage.broken_operations import Defect, Saboteur
+from tests.integration.verdicts.sabotage.cases import (
+    CASES,
+    ONE_ROUND,
+    SUBJECTS,
+    Case,
+    Onset,
+    find_workload,
+    list_onsets,
+    run_subject,
+)
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.gaps import GapCode
+from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
+
+# Patterns of `workload/operation/defect/onset`, and why the workload's results stay correct.
+NO_OBSERVABLE_EFFECT = {
+    "maelstrom.echo/echo/ignored/.*": "An echo neither reads nor changes any state.",
+    "(tree|counter|counter-herd|queue)/sync/ignored/.*": (
+        "A sync only matters to a read from a server that lags, and these runs have none."
+    ),
+    "(lock|election)/exists/.*": "A waiter that cannot watch its predecessor polls instead.",
+    "counter/create/.*/(healing|end)": "Only the first increment of a counter creates a znode.",
+    "barrier/setData/ignored/.*": (
+        "The write only places a participant's work in the order of zxids. Nothing reads it."
+    ),
+}
+# `make test` runs these, and each model store's ignored operations that begin at the end.
+QUICK = (
+    "(kv|program.queue|program.lock)/.*/end",
+    "program.bank/.*",
+    "total-queue.native/drain/fails/end",
+    "etcd-robustness/compact/fails/end",
+    "maelstrom.kafka/commit_offsets/fails/end",
+    "(tree|lock|election)/setData/ignored/end",
+    "queue/delete/ignored/end",
+    "counter-herd/getData/ignored/start",
+)
+
+
+def list_params(*, is_observable: bool) -> list[object]:
+    params: list[object] = []
+    for case in CASES:
+        if is_observable == any(re.fullmatch(each, str(case)) for each in NO_OBSERVABLE_EFFECT):
+            continue
+        is_quick = any(re.fullmatch(pattern, str(case)) for pattern in QUICK)
+        if SUBJECTS[case.subject].store and (case.defect, case.onset) == (
+            Defect.IGNORED,
+            Onset.END,
+        ):
+            is_quick = True
+        mark = pytest.mark.quick if is_quick else pytest.mark.real
+        params.append(pytest.param(case, id=str(case), marks=mark))
+    return params
+
+
+@pytest.mark.parametrize("case", list_params(is_observable=True))
+def test_broken_operation_never_passes(case: Case) -> None:
+    saboteur = case.create_saboteur()
+    run = run_subject(case.subject, case.onset, saboteur)
+    assert saboteur.hits
+    assert run.exit_code in (EXIT_FAILED, EXIT_UNKNOWN), run.summary
+    assert "the checker crashed" not in str(run.results)
+
+
+@pytest.mark.parametrize("case", list_params(is_observable=False))
+def test_defect_without_observable_effect_passes(case: Case) -> None:
+    run = run_subject(case.subject, case.onset, case.create_saboteur())
+    assert run.exit_code == EXIT_OK, run.summary
+
+
+@pytest.mark.parametrize(
+    ("subject", "onset"),
+    [
+        pytest.param(
+            name, onset, marks=pytest.mark.quick if onset is Onset.END else pytest.mark.real
+        )
+        for name in SUBJECTS
+        for onset in list_onsets(name)
+    ],
+)
+def test_control_passes_and_gets_the_listed_operations(subject: str, onset: Onset) -> None:
+    saboteur = Saboteur()
+    run = run_subject(subject, onset, saboteur)
+    assert run.exit_code == EXIT_OK, run.summary
+    assert saboteur.received == set(SUBJECTS[subject].operations.split())
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("subject", ONE_ROUND)
+def test_workload_that_ends_before_the_fault_never_passes(subject: str) -> None:
+    run = run_subject(subject, Onset.HEALING, Saboteur())
+    assert run.exit_code == EXIT_UNKNOWN
+    assert GapCode.RECOVERY_NOT_CHECKED in [gap.code for gap in run.gaps]
+
+
+@pytest.mark.quick
+def test_every_workload_is_a_subject() -> None:
+    tables = (REGISTRY, WORKLOADS_BY_SYSTEM["program"], WORKLOADS_BY_SYSTEM["maelstrom"])
+    covered = {table.import_paths[name] for table, name in map(find_workload, SUBJECTS)}
+    assert covered == {path for table in tables for path in table.import_paths.values()}
+
+
+@pytest.mark.quick
+def test_every_pattern_matches_a_case() -> None:
+    for pattern in (*NO_OBSERVABLE_EFFECT, *QUICK):
+        assert any(re.fullmatch(pattern, str(case)) for case in CASES), pattern
