@@ -40,7 +40,6 @@ SETTLE_TIME = 2 * SECOND  # An error that lasts this long in the baseline is not
 # The check gives up after so many failures beyond its deadline. One may be a stall of the machine.
 FINAL_ATTEMPTS = 2
 MAX_KEYS = 100
-_EMPTY_CODES = ("empty", "no-node")  # With these errors, a queue says that it has no element.
 
 
 class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
@@ -226,7 +225,7 @@ class ServiceCheck:
                 streak = 0
             if runner.now >= deadline:
                 late_failures += 1
-            if late_failures == FINAL_ATTEMPTS or failure.symptom is ServiceSymptom.NO_EFFECT:
+            if late_failures == FINAL_ATTEMPTS:
                 break
             yield gen.sleep(RETRY_DELAY)
             streak_start = runner.now
@@ -316,7 +315,7 @@ class ServiceCheck:
         else:
             failure = _make_failure(ServiceSymptom.REFUSED, call, [each for _, each in routes])
 
-        if lacks_effect and call.last_op.code in _EMPTY_CODES:
+        if lacks_effect:
             failure = replace(failure, symptom=ServiceSymptom.NO_EFFECT)
         elif classify_outcome(call.last_op) in (Outcome.REJECTED, Outcome.BLOCKED):
             failure = replace(failure, detail=step.may_be_rejected)
@@ -352,9 +351,11 @@ class ServiceCheck:
 
             misses.append(call.invoke.time)
             waited = call.invoke.time - started
+            is_empty = step.shows_effect is not None and call.last_op.code == "empty"
+            lacks_effect = call.is_ok or is_empty
             if waited > self._settings.timeout:
-                return call, step.shows_effect is not None
-            if step.shows_effect is None and waited > CONFLICT_TIME and len(misses) > MIN_FAILURES:
+                return call, lacks_effect
+            if not lacks_effect and waited > CONFLICT_TIME and len(misses) > MIN_FAILURES:
                 return call, False
             yield gen.sleep(max(5 * MS, min(waited, SECOND // 2)))
 
@@ -368,7 +369,9 @@ class ServiceCheck:
         if self._report.homes[thread] != node:
             request = replace(request, node=node)
         self._last_sent = self._runner.now
-        return (yield from self._runner.call(thread, request))
+        call = yield from self._runner.call(thread, request)
+        self._sequence.on_completion(call.last_op)
+        return call
 
     def _choose_thread(self, node: NodeId, turn: int) -> int:
         threads = [thread for thread, home in enumerate(self._report.homes) if home == node]

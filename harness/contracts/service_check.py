@@ -73,6 +73,7 @@ class ServiceSequence(Struct, frozen=True):
         lease: For how long a vanished client may keep a lock, in nanoseconds.
         wind_down: Generates the operations that end the workload's unfinished business, such as
             the releases of the locks that clients hold when it stops.
+        on_completion: Receives the completion of each request of the check, even if it failed.
     """
 
     run: Callable[[Any], ServiceSteps]
@@ -81,6 +82,7 @@ class ServiceSequence(Struct, frozen=True):
     create_key: Callable[[], Any] | None = None
     lease: Nanos = 0
     wind_down: Any = None  # harness.generator.GeneratorLike
+    on_completion: Callable[[Op], None] = lambda completion: None
 
 
 class ServiceSymptom(StrEnum):

@@ -442,8 +442,7 @@ class LockOpGenerator:
         process = event.process
         if event.type == INVOKE or not isinstance(process, int):
             return
-        if event.type == INFO or (event.f == self.release_f and classify_outcome(event).is_failure):
-            self._maybe_held.add(event.key)
+        self._track_abandoned_locks(event)
         if event.type == INFO:
             self._remaining_ops.pop(process, None)
         elif event.f == self.acquire_f:
@@ -454,6 +453,10 @@ class LockOpGenerator:
                 self._remaining_ops[process] = []
         elif self._remaining_ops.get(process):
             self._remaining_ops[process] = self._remaining_ops[process][1:]
+
+    def _track_abandoned_locks(self, event: Op) -> None:
+        if event.type == INFO or (event.f == self.release_f and classify_outcome(event).is_failure):
+            self._maybe_held.add(event.key)
 
     def abandon_cycle(self, process: Any) -> None:
         """Cancel the remaining steps of the critical section of the client `process`.
@@ -514,6 +517,7 @@ class LockOpGenerator:
             lambda: self._keys,
             lease=lease or 0,
             wind_down=FeedbackGenerator(self, releases),
+            on_completion=self._track_abandoned_locks,
         )
 
 

@@ -8,6 +8,7 @@ from weaklink.checker.run import node_reports
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverResult
@@ -35,13 +36,8 @@ def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:
     """
     checkers = _select_checkers(run)
     check_results = _driver_check_results(run.driver_result, run.test.capabilities)
-    if get_ledger(run.history).report.baseline_failure:  # There was no workload, and no fault.
-        checkers = node_reports.add_node_report_checkers(
-            {"availability": AvailabilityChecker()},
-            run.history,
-            has_patterns=has_forbidden_patterns(run.test),
-        )
-        return CheckSuite(checkers, run.history, time_limit=run.check_time_limit), check_results
+    if get_ledger(run.history).report.baseline_failure:
+        return _check_failed_baseline(run), check_results
     for name, verdict in run.plan.expect.items():
         has_run = name in checkers or name in check_results
         if not has_run and verdict != Verdict.VALID and run.is_complete:
@@ -52,6 +48,20 @@ def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:
     suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
     gaps = _find_gaps(run, suite, {*checkers, *check_results})
     return suite, check_results | run_gaps.report_gaps(gaps)
+
+
+def _check_failed_baseline(run: FinishedRun) -> CheckSuite:
+    """Start the checks of a run that had no workload and no fault."""
+    checkers: dict[str, Checker] = {"availability": AvailabilityChecker()}
+    # It needs no final reads, and shows if a compare-and-set failed because a write was ignored.
+    linearizable = run.test.checkers.get("linearizable")
+    has_writes = any(call.is_ok for call in run.history.calls)
+    if isinstance(linearizable, ThresholdChecker) and has_writes:
+        checkers["linearizable"] = linearizable.checker
+    with_reports = node_reports.add_node_report_checkers(
+        checkers, run.history, has_patterns=has_forbidden_patterns(run.test)
+    )
+    return CheckSuite(with_reports, run.history, time_limit=run.check_time_limit)
 
 
 def _select_checkers(run: FinishedRun) -> Mapping[str, Checker]:

@@ -8,7 +8,13 @@ from itertools import count
 from random import Random
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.driver import InjectCommand, InvokeCommand, StopCommand, WakeCommand
+from weaklink.harness.contracts.driver import (
+    DumpStacksCommand,
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
+    WakeCommand,
+)
 from weaklink.harness.generator.base import GeneratorLike
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INVOKE, Op, fail, info, ok
@@ -56,7 +62,7 @@ def run_generator(
                 wake_time = command.time
                 assert wake_time > now
                 heapq.heappush(queue, (wake_time, next(sequence), None))
-            else:
+            elif not isinstance(command, DumpStacksCommand):
                 heapq.heappush(queue, (now + latency(rng), next(sequence), command.op))
         assert len(history) < max_events, "the generator does not end"
         assert queue, "no events are pending, but the interpreter has not stopped"

@@ -153,6 +153,4 @@ def run_subject(subject: str, onset: Onset, saboteur: Saboteur) -> RunResult:
         patch.setattr(
             GeneratorBuilder, "build", lambda self: EventTap(build(self), saboteur.on_event)
         )
-        if store:  # Otherwise only systems with real processes get a baseline.
-            patch.setattr(GeneratorBuilder, "_awaits_startup", lambda _: True)
         return run_plan(load_plan(plan), RunOptions(hook=saboteur, findings_only=True))

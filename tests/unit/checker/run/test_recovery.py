@@ -314,16 +314,17 @@ def test_shrinker_gives_faults_the_times_of_the_plan() -> None:
 )
 def test_only_a_removed_member_need_not_serve(removed: str, added: int, verdict: str) -> None:
     def respond(op: Op, rng: Random) -> Op:
-        if op.is_client:
-            node = op.node or f"n{int(op.process) % 3 + 1}"
-            return fail(op, "unavailable") if node == "n2" else ok(op, op.value)
+        node = op.node or f"n{int(op.process) % 3 + 1}"
+        return fail(op, "unavailable") if node == "n2" else ok(op, op.value)
+
+    def inject(op: Op) -> Op:
         report = {"fault": "membership", "package": op.value["package"], "targets": [removed]}
         if op.f == "shrink":
             return replace(op, value=report | {"state": "installed", "evidence": {"removed": 1}})
         return replace(op, value=report | {"state": "healed", "evidence": {"added": added}})
 
     fault = {"fault": "membership", "at": "1s", "duration": "1s"}
-    plan = {"system": "raft", "workload": "register", "concurrency": 3, "time_limit": "3s"}
+    plan = {"system": "raft", "workload": "jepsen:counter", "concurrency": 3, "time_limit": "3s"}
     test = assemble_test(load_plan(plan | {"nemesis": [fault]}))
-    history = History(run_generator(test.generator, 3, respond=respond))
+    history = History(run_generator(test.generator, 3, respond=respond, inject=inject))
     assert AvailabilityChecker().check(history, UnlimitedBudget()).verdict == verdict
