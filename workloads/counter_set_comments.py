@@ -130,7 +130,9 @@ def _make_ledger_factory(
             wrap_client=RecipeClientWrapper(LedgerClient, settings),
             workload_operations=frozenset({settings.add_f, "read"}),
             keys=len(keys),
-            service_sequence=ServiceSequence(check_service, lambda: keys),
+            service_sequence=ServiceSequence(
+                check_service, lambda: keys, sends_reads=read_ratio > 0
+            ),
         )
 
     return build_workload

@@ -119,11 +119,15 @@ class KeyPool:
         return [*self.active, *self.retired[::stride]]
 
     def make_service_sequence(
-        self, run: Callable[[int], ServiceSteps], read: Callable[[int], ServiceSteps]
+        self,
+        run: Callable[[int], ServiceSteps],
+        read: Callable[[int], ServiceSteps],
+        *,
+        sends_reads: bool = True,
     ) -> ServiceSequence:
         """Return the sequence that applies `run`, which may overwrite values, to these keys."""
         create_key = self.create_key if self.replaces_keys else None
-        return ServiceSequence(run, self.sample_used_keys, read, create_key)
+        return ServiceSequence(run, self.sample_used_keys, read, create_key, sends_reads)
 
     def record_write(self, key: int) -> None:
         """Count an acknowledged write, and replace `key` if that was its last."""

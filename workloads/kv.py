@@ -160,6 +160,7 @@ class KvOpGenerator:
             list_keys,
             lambda keys: read_key(keys[0]),
             create_keys if pool.replaces_keys else None,
+            sends_reads=self._mix.read_ratio > 0,
         )
 
     def _check_service(self, keys: Sequence[int]) -> ServiceSteps:

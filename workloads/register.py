@@ -306,7 +306,9 @@ def _build_workload(
         keys=options.keys,
         replaces_keys=pool.replaces_keys,
         supports_op_list=True,
-        service_sequence=pool.make_service_sequence(source.check_service, read_key),
+        service_sequence=pool.make_service_sequence(
+            source.check_service, read_key, sends_reads=read_ratio > 0
+        ),
     )
 
 

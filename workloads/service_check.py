@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.contracts.driver import HEALTH_CHECKED, CheckHealthCommand
 from weaklink.harness.contracts.service_check import (
@@ -277,6 +278,9 @@ class ServiceCheck:
             steps = run(key)
             call = None
             while step := _advance(steps, call):
+                only_reads = isinstance(step.request, Op) and is_read(step.request)
+                if only_reads and not self._sequence.sends_reads:
+                    continue
                 call = yield from self._run_step(step, node, call, result)
                 if call is None:
                     break

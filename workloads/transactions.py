@@ -155,7 +155,9 @@ class TxnOpGenerator:
             value = write.invoke.value[0][2]
             yield ServiceStep(invoke("txn", [["r", key, None]]), partial(has_read, value))
 
-        return self._pool.make_service_sequence(write_and_read, read)
+        return self._pool.make_service_sequence(
+            write_and_read, read, sends_reads=self._read_ratio > 0
+        )
 
 
 def has_read(value: Any, micro_ops: Any) -> bool:

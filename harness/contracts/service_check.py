@@ -70,6 +70,8 @@ class ServiceSequence(Struct, frozen=True):
         read: Returns steps that only read a key. It must be set if `run` overwrites a value,
             which could hide a lost write. `run` then gets used keys only after the final reads.
         create_key: Returns an unused key, if `read` is set and the workload creates keys.
+        sends_reads: False if the workload reads only at the end, as on a system whose reads may
+            be stale. The check then omits the steps that read.
         lease: For how long a vanished client may keep a lock, in nanoseconds.
         wind_down: Generates the operations that end the workload's unfinished business, such as
             the releases of the locks that clients hold when it stops.
@@ -80,6 +82,7 @@ class ServiceSequence(Struct, frozen=True):
     list_keys: Callable[[], Sequence[Any]] = lambda: (UNSET,)
     read: Callable[[Any], ServiceSteps] | None = None
     create_key: Callable[[], Any] | None = None
+    sends_reads: bool = True
     lease: Nanos = 0
     wind_down: Any = None  # harness.generator.GeneratorLike
     on_completion: Callable[[Op], None] = lambda completion: None

@@ -394,9 +394,9 @@ class SimRun:
 
     def _report_completion(self, op: Op, _b: None = None) -> None:
         """Pass a completed operation to the interpreter, and queue the commands that it returns."""
-        if self._liveness and op.is_client:
-            self._liveness.on_completion(op)
         now = self._sim.now - self._options.warmup
+        if self._liveness and op.is_client:
+            self._liveness.on_completion(op, now)
         self._read_counters(now)
         self._commands.extend(self._interpreter.on_completion(op, now))
 

@@ -23,6 +23,8 @@ from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
 
+HANG_FACTOR = 10  # A hung request takes this many times as long as any of its peers.
+
 
 class _Stall(Struct):
     """Consecutive unserved operations of one type. `start` is when the first was invoked."""
@@ -100,6 +102,7 @@ class LivenessMonitor:
         self._delay: Nanos = 0  # The longest delay since the last fault action.
         self._pending: dict[ProcessId, tuple[Nanos, NodeId, bool]] = {}
         self._stalls: dict[str, _Stall] = {}
+        self._served: list[tuple[Op, Nanos, Nanos]] = []  # With the start and the end of each.
         self._removed: set[NodeId] = set()
         self._findings: dict[FindingCode, Finding] = {}
         self._longest_stall: Nanos = 0
@@ -125,7 +128,7 @@ class LivenessMonitor:
             self.on_admin_request(op, now)
         self._pending[op.process] = (now, op.node or home, bool(op.node))
 
-    def on_completion(self, op: Op) -> None:
+    def on_completion(self, op: Op, now: Nanos) -> None:
         """End or extend the stall of the operation's type."""
         invoked_at, node, is_pinned = self._pending.pop(op.process)
         outcome = classify_outcome(op)
@@ -133,6 +136,7 @@ class LivenessMonitor:
             return
         if not outcome.is_failure:
             self._stalls.pop(classify_operation(op), None)
+            self._served.append((op, invoked_at, now))
             return
         if invoked_at < self._stable_since:
             return
@@ -142,23 +146,36 @@ class LivenessMonitor:
         elif node in core:
             self._extend_stall(classify_operation(op), invoked_at, core)
             if op.code == "timeout" and not is_pinned:
-                self._check_timeout(op, invoked_at, core)
+                self._check_timeout(op, invoked_at, now, core)
 
-    def _check_timeout(self, op: Op, invoked_at: Nanos, core: Collection[NodeId]) -> None:
-        """Report a request that got no answer, despite all retries, from a long-healed cluster."""
+    def _check_timeout(
+        self, op: Op, invoked_at: Nanos, now: Nanos, core: Collection[NodeId]
+    ) -> None:
+        """Report a request that a long-healed cluster never answered, despite all retries.
+
+        An overloaded system also lets requests time out, so its peers must have been fast.
+        """
         health = self._read_health()
         quiet = invoked_at - self._stable_since
         if (
-            health
-            and self._is_healed(health)
-            and not self._removed
-            and quiet > self._rule.time_limit
+            not (health and self._is_healed(health))
+            or self._removed
+            or quiet <= self._rule.time_limit
         ):
+            return
+        operation = classify_operation(op)
+        latencies = []
+        for other, start, end in reversed(self._served):
+            if end < invoked_at:
+                break
+            if classify_operation(other) == operation:
+                latencies.append(end - start)
+        if latencies and max(latencies) * HANG_FACTOR < now - invoked_at:
             message = (
-                f"a {classify_operation(op)} from {format_duration(invoked_at)} timed out, after "
-                f"{format_duration(quiet)} without faults"
+                f"a {operation} from {format_duration(invoked_at)} timed out while others were "
+                f"served promptly, after {format_duration(quiet)} without faults"
             )
-            self._report(FindingCode.REQUEST_HUNG, message, invoked_at, 0, core)
+            self._report(FindingCode.REQUEST_HUNG, message, invoked_at, now - invoked_at, core)
 
     def _read_health(self) -> ClusterHealth | None:
         return None if self._delay > self._rule.max_delay else self._inspector.read_health()
