@@ -117,6 +117,12 @@ class RecoveryVerdict:
             return None
         # A system may answer with any error for a key that was never written.
         known_keys = {str(request.key) for request in self._ledger.requests if request.call.is_ok}
+        # The reads may have been abandoned before each had its retries.
+        dead_routes = {
+            series[0].route
+            for series, end in find_failure_series(reads, lambda read: read.route)
+            if end is None and len(series) >= MIN_FAILURES
+        }
         by_object = group_by(
             reads, lambda read: (read.operation, str(read.key), str(read.call.invoke.value))
         )
@@ -126,7 +132,8 @@ class RecoveryVerdict:
             failed = [
                 sent[-1]
                 for sent in by_node.values()
-                if len(sent) >= MIN_FAILURES and key in known_keys
+                if key in known_keys
+                and (len(sent) >= MIN_FAILURES or sent[-1].route in dead_routes)
                 if not any(read.call.is_ok for read in sent[-MIN_FAILURES:])
                 if not (is_partial and self._ledger.is_refusal(sent[-1]))
             ]
@@ -240,6 +247,8 @@ class RecoveryVerdict:
             start = max(request.start, self._healed_at)
             if request.end - start <= limit or may_block(request.call.invoke):
                 continue
+            if request.stage is RunStage.FINAL_READS and request.is_served:
+                continue  # It may have drained a long queue.
             if clients_retry or request.start >= self._healed_at:
                 message = (
                     f"{_describe_request(request)} through {request.node} hung for "
@@ -264,8 +273,7 @@ class RecoveryVerdict:
         for start, end in self._report.setbacks:
             if end > max(start, self._healed_at) + self._report.lease + self._limit:
                 late.append((end, "the service check"))
-        served = (r.end for r in self._requests if r.is_served and r.start >= self._faults_end)
-        resumed = max([resumed, min(served, default=0), *(end for end, _ in late)])
+        resumed = max([resumed, self._find_first_successes(), *(end for end, _ in late)])
         recovery_ns = resumed - self._faults_end
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
 
@@ -295,6 +303,20 @@ class RecoveryVerdict:
         return Violation(
             rule, f"{message}. Increase `recovery_time` if that is acceptable", fields=fields
         )
+
+    def _find_first_successes(self) -> Nanos:
+        """Return when the system had served a request, and each operation that it kept rejecting.
+
+        Rejections under contention may be right, so they change only the figure.
+        """
+        sent = [request for request in self._requests if request.start >= self._faults_end]
+        served = [request for request in sent if request.is_served]
+        times = [min((request.end for request in served), default=0)]
+        for requests in group_by(served, lambda request: request.operation).values():
+            rejected = list(takewhile(lambda request: not request.call.is_ok, requests))
+            if MIN_FAILURES <= len(rejected) < len(requests):
+                times.append(rejected[-1].end)
+        return max(times)
 
     def _list_interruptions(self) -> Iterator[tuple[Nanos, list[Nanos], Nanos, str]]:
         """Yield each series of failures after the faults that ended.

@@ -328,3 +328,20 @@ def test_only_a_removed_member_need_not_serve(removed: str, added: int, verdict:
     test = assemble_test(load_plan(plan | {"nemesis": [fault]}))
     history = History(run_generator(test.generator, 3, respond=respond, inject=inject))
     assert AvailabilityChecker().check(history, UnlimitedBudget()).verdict == verdict
+
+
+def test_final_reads_that_are_abandoned_at_a_silent_node_fail() -> None:
+    verdict = judge(
+        lambda request: request.op.node == "n2" and "timeout",
+        workload=FIXED_KEYS | {"keys": 150},
+        driver_options={"max_events": 100_000},
+    )
+    assert verdict == "invalid node-stopped-serving"
+
+
+def test_rejections_lengthen_the_reported_recovery() -> None:
+    def script(request: StoreRequest) -> Any:
+        return is_write(request) and 0 <= request.age_s < 3 and "bad-version"
+
+    run, _ = run_script(script, time_limit="10s")
+    assert run.evidence.recovery_ns == pytest.approx(3 * SECOND, abs=400 * MS)
