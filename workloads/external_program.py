@@ -22,8 +22,9 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, PositiveDuration
 from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke, ok
 from weaklink.workloads import register, snapshot_isolation
 from weaklink.workloads.counter_set_comments import LedgerOptions, build_jepsen_counter_workload
 from weaklink.workloads.queue import QueueOptions, build_total_queue_workload
@@ -86,6 +87,30 @@ class DrainQueuesGenerator(Struct, frozen=True):
         return replace(self, pending=self.pending.update(ctx, event))
 
 
+class OnServedClient(Struct, frozen=True):
+    """Runs a generator on one client thread, and moves to the next whenever a request fails.
+
+    The first client's node may be a follower that refuses these requests.
+    """
+
+    inner: gen.Generator
+    thread: int = 0
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the wrapped generator's next op on the current thread."""
+        step = self.inner.op(ctx.restrict(thread_mask([self.thread])))
+        return None if step is None else (step[0], replace(self, inner=step[1]))
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Pass on a history event, and change the thread if it is a failed request."""
+        thread = self.thread
+        if event.is_client and event.type in (FAIL, INFO) and event.code != "empty":
+            thread = (thread + 1) % (len(ctx.processes) - 1)
+        return OnServedClient(self.inner.update(ctx, event), thread)
+
+
 class ProgramQueueOptions(QueueOptions):
     """Enqueue and dequeue unique values, and check that none is lost.
 
@@ -105,9 +130,7 @@ def build_queue_workload(
     return replace(
         base,
         name="queue",
-        final_generator=gen.on_threads(
-            [0], DrainQueuesGenerator(tuple(numbered_keys(options.keys)))
-        ),
+        final_generator=OnServedClient(DrainQueuesGenerator(tuple(numbered_keys(options.keys)))),
         checkers={"queue": TotalQueueChecker(duplicates=options.duplicates)},
         native_operations=frozenset({"enqueue", "dequeue"}),
     )

@@ -18,7 +18,7 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 
 from weaklink.harness.base.options import Count
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceSteps
+from weaklink.harness.contracts.service_check import MAX_CHECKED_KEYS, ServiceSequence, ServiceSteps
 from weaklink.harness.contracts.workload import WorkloadOptions, numbered_keys
 
 KeyDistribution = Literal["uniform", "zipf", "exponential"]
@@ -35,7 +35,6 @@ LONG_LIFETIME_FACTOR = 32
 # stale or absent only during a fault.
 RETIRED_READ_RATIO = 0.05
 
-RETIRED_SAMPLE_SIZE = 3
 
 # The relative frequency of each slot, by its rank, which starts at 1.
 _WEIGHTS: dict[KeyDistribution, Callable[[int], float]] = {
@@ -113,9 +112,16 @@ class KeyPool:
         self._newest[slot] += len(self.active)
         return self._newest[slot]
 
+    def choose_companion(self, key: int) -> int:
+        """Return a key of the next slot: its active one if `key` was used, and else a new one."""
+        slot = (self.find_slot(key) + 1) % len(self.active)
+        is_used = key in self.active or key in self.retired
+        return self.active[slot] if is_used else self.create_key(slot)
+
     def sample_used_keys(self) -> list[int]:
-        """Return the active keys, and a few retired ones of all ages."""
-        stride = max(1, ceil(len(self.retired) / RETIRED_SAMPLE_SIZE))
+        """Return the active keys, and as many retired ones of all ages as a check can cover."""
+        room = max(1, MAX_CHECKED_KEYS - len(self.active))
+        stride = max(1, ceil(len(self.retired) / room))
         return [*self.active, *self.retired[::stride]]
 
     def make_service_sequence(

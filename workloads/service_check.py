@@ -8,7 +8,7 @@ in docs/reference/recovery.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -17,7 +17,12 @@ from msgspec.structs import replace
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
+from weaklink.harness.client.served import (
+    Outcome,
+    classify_operation,
+    classify_outcome,
+    identify_error,
+)
 from weaklink.harness.contracts.driver import HEALTH_CHECKED, CheckHealthCommand
 from weaklink.harness.contracts.service_check import (
     MIN_FAILURES,
@@ -40,7 +45,8 @@ STREAK_TIME = 5 * SECOND  # Rounds that have passed for this long are enough, ho
 SETTLE_TIME = 2 * SECOND  # An error that lasts this long in the baseline is not part of the start.
 # The check gives up after so many failures beyond its deadline. One may be a stall of the machine.
 FINAL_ATTEMPTS = 2
-MAX_KEYS = 100
+# Successive leaders may serve in one round, so a node counts only if it served in this many.
+BASELINE_ROUNDS = 3
 
 
 class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
@@ -49,12 +55,14 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     Attributes:
         nodes: The nodes to check. Requests name those that have no client of their own.
         rounds: How many rounds must pass in a row.
+        max_keys: How many of the workload's keys are checked at most.
         interval: The shortest time between two requests.
         timeout: How long the check waits for the system to serve, or for a write to show.
     """
 
     nodes: Sequence[NodeId]
     rounds: int
+    max_keys: int
     interval: Nanos
     timeout: Nanos
 
@@ -154,41 +162,47 @@ class ServiceCheck:
         """Repeat a round until some node serves each step, and the other nodes' errors persist."""
         runner = self._runner
         deadline = runner.now + self._settings.timeout
-        first_seen: dict[tuple[str, NodeId, str], Nanos] = {}
+        passed: list[_Round] = []
+        settled_at: dict[tuple[str, str], Nanos] = {}  # By operation and error code.
         while True:
             started = runner.now
             result = _Round(0, is_baseline=True)
             yield from self._run_round(self._sequence.run, key, self._settings.nodes, result)
             failure = result.summarize_failures()
-            if failure and runner.now >= deadline:
-                return failure
-
-            errors = {}
-            is_settled = failure is None
-            for (operation, node), call in result.refused.items():
-                code = str(call.last_op.code)
-                if failure or self._report.is_refusal(operation, code):
-                    continue
-                since = first_seen.get((operation, node, code), started)
-                errors[operation, node, code] = since
-                is_silent = classify_outcome(call.last_op) is Outcome.NO_ANSWER
-                if started < since + (MIN_RECOVERY_TIME if is_silent else SETTLE_TIME):
-                    is_settled = False
-            first_seen = errors
-            if is_settled or runner.now >= deadline:
+            if failure is None:
+                passed.append(result)
+                settled_at = self._track_errors(result, started, settled_at)
+                is_settled = started >= max(settled_at.values(), default=0)
+                if not result.refused or (is_settled and len(passed) >= BASELINE_ROUNDS):
+                    break
+            if runner.now >= deadline:
+                if not passed:
+                    return failure
                 break
             yield gen.sleep(RETRY_DELAY)
 
-        for operation, _, code in errors:
-            if not self._report.is_refusal(operation, code):
-                self._report.measured_refusals.setdefault(operation, []).append(code)
-        for operation, nodes in result.served.items():
-            # The leader may have changed during the round, and then both have served.
-            count = max(1, sum((operation, node) not in result.refused for node in nodes))
-            self._baseline_counts[operation] = min(
-                count, self._baseline_counts.get(operation, count)
-            )
+        for operation, code in settled_at:
+            self._report.measured_refusals.setdefault(operation, []).append(code)
+        recent = passed[-BASELINE_ROUNDS:] if passed[-1].refused else passed[-1:]
+        refusals = {refusal for result in recent for refusal in result.refused}
+        for operation, nodes in passed[-1].served.items():
+            count = max(1, sum(1 for node in nodes if (operation, node) not in refusals))
+            earlier = self._baseline_counts.get(operation, count)
+            self._baseline_counts[operation] = min(count, earlier)
         return None
+
+    def _track_errors(
+        self, result: _Round, started: Nanos, settled_at: Mapping[tuple[str, str], Nanos]
+    ) -> dict[tuple[str, str], Nanos]:
+        """Return when each unknown error of a round will have lasted long enough for a refusal."""
+        errors = {}
+        for (operation, _), call in result.refused.items():
+            error = (operation, identify_error(call.last_op))
+            if not self._report.is_refusal(*error):
+                is_silent = classify_outcome(call.last_op) is Outcome.NO_ANSWER
+                wait = MIN_RECOVERY_TIME if is_silent else SETTLE_TIME
+                errors[error] = settled_at.get(error, started + wait)
+        return errors
 
     def _repeat(
         self, run: Callable[[Any], ServiceSteps], keys: Sequence[Any], rounds: int
@@ -200,7 +214,7 @@ class ServiceCheck:
         """
         runner = self._runner
         deadline = runner.now + self._settings.timeout + self._sequence.lease
-        keys = keys[:MAX_KEYS]
+        keys = keys[: self._settings.max_keys]
         turn = streak = relapses = late_failures = 0
         streak_start = runner.now
         failed_at: list[Nanos] = []
@@ -312,7 +326,7 @@ class ServiceCheck:
                 result.served.setdefault(operation, set()).add(target)
                 return call
             is_excused = result.is_baseline or target in self.exempt_nodes
-            if not (is_excused or report.is_refusal(operation, str(call.last_op.code))):
+            if not (is_excused or report.is_refusal(operation, identify_error(call.last_op))):
                 failure = _make_failure(ServiceSymptom.ERROR, call, [target])
                 break
             result.refused[operation, target] = call
@@ -348,7 +362,7 @@ class ServiceCheck:
                 self._record_setback(misses)
                 return call, False
             is_refusal = self._report.is_refusal(
-                classify_operation(request), str(call.last_op.code)
+                classify_operation(request), identify_error(call.last_op)
             )
             if is_refusal or not classify_outcome(call.last_op).is_served:
                 return call, False

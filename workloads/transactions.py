@@ -143,17 +143,19 @@ class TxnOpGenerator:
         return [invoke("txn", reads[start : start + self._max_length]) for start in starts]
 
     def make_service_sequence(self) -> ServiceSequence:
-        """Return the sequence that commits a write, and then a read of it."""
+        """Return the sequence that commits writes of two keys, and then reads of them."""
 
         def read(key: int) -> ServiceSteps:
             yield ServiceStep(invoke("txn", [["r", key, None]]))
 
         def write_and_read(key: int) -> ServiceSteps:
+            # A transaction on several keys often takes another path, such as a two-phase commit.
+            keys = list(dict.fromkeys([key, self._pool.choose_companion(key)]))[: self._max_length]
             write = yield ServiceStep(
-                lambda: invoke("txn", [[self._write_f, key, next(self._values)]])
+                lambda: invoke("txn", [[self._write_f, each, next(self._values)] for each in keys])
             )
-            value = write.invoke.value[0][2]
-            yield ServiceStep(invoke("txn", [["r", key, None]]), partial(has_read, value))
+            reads = invoke("txn", [["r", each, None] for each in keys])
+            yield ServiceStep(reads, partial(has_read, write.invoke.value[0][2]))
 
         return self._pool.make_service_sequence(
             write_and_read, read, sends_reads=self._read_ratio > 0

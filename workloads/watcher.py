@@ -8,7 +8,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.absent_nodes import find_exempt_nodes
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
+from weaklink.harness.client.served import (
+    Outcome,
+    classify_operation,
+    classify_outcome,
+    identify_error,
+)
 from weaklink.harness.contracts.nemesis import ADD_NODE, REMOVE_NODE
 from weaklink.harness.contracts.service_check import (
     MIN_FAILURES,
@@ -73,7 +78,7 @@ class WorkloadWatcher:
             self._awaited.setdefault(operation, []).append(invocation)
 
         route = (operation, self._report.find_node(invocation))
-        if not outcome.is_failure or self._report.is_refusal(operation, str(completion.code)):
+        if not outcome.is_failure or self._report.is_refusal(operation, identify_error(completion)):
             self._failing.discard(route)
         elif not (self._is_overtime or invocation.node):
             self._failing.add(route)

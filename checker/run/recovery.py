@@ -421,7 +421,10 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
     request = _find_request(ledger, failure)
     if request is None:
         return f"{nodes} did not pass the health check: {failure.detail}"
-    subject = f"{_describe_request(request)} through {nodes}"
+    subject = _describe_request(request)
+    if request.key is UNSET and request.call.invoke.value is not None:
+        subject += f" {format_value(request.call.invoke.value)}"
+    subject += f" through {nodes}"
     time = format_duration(round(request.end, -8))
     error = request.call.last_op.error
     response = ": ".join(map(str, error)) if isinstance(error, list | tuple) else str(error)

@@ -15,7 +15,12 @@ from weakref import WeakKeyDictionary
 from msgspec import Struct, ValidationError, convert
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
+from weaklink.harness.client.served import (
+    Outcome,
+    classify_operation,
+    classify_outcome,
+    identify_error,
+)
 from weaklink.harness.contracts.service_check import (
     SERVICE_REPORT_F,
     STAGE_F,
@@ -58,8 +63,8 @@ class LedgerEntry(Struct, gc=False):
 
     @property
     def code(self) -> str:
-        """The error code as text."""
-        return str(self.call.last_op.code)
+        """The error code, from `identify_error`."""
+        return identify_error(self.call.last_op)
 
     @property
     def route(self) -> tuple[NodeId, bool]:

@@ -125,6 +125,22 @@ def classify_outcome(op: Op) -> Outcome:
     return Outcome.NO_ANSWER if code in _NO_ANSWER_ERRORS else Outcome.ERROR
 
 
+def identify_error(completion: Op) -> str:
+    """Return the code by which an error is recognized as a refusal.
+
+    The clients of Redis and of text protocols report all of a server's errors as `refused`. The
+    server's own code is then the first word of its message.
+
+    >>> from weaklink.harness.history.op import fail, invoke
+    >>> identify_error(fail(invoke("write"), ["refused", "READONLY try n2"]))
+    'refused-READONLY'
+    """
+    match completion.error:
+        case ["refused", str(message)] if word := re.search(r"\w+", message):
+            return f"refused-{word[0]}"
+    return str(completion.code)
+
+
 def _is_rejection(completion: Op, code: str) -> bool:
     if completion.served is not UNSET:
         return completion.served

@@ -21,6 +21,7 @@ MIN_RECOVERY_TIME = 5 * SECOND
 SERVICE_TIMEOUT = 30 * SECOND
 MIN_FAILURES = 3  # Fewer failures in a row may have nothing to do with each other.
 MAX_BACKLOG = 100  # How many older elements a sequence takes from a queue to reach its own.
+MAX_CHECKED_KEYS = 100
 NOT_LEADER = "not-leader"  # The error code with which a client declares a follower's refusal.
 
 STAGE_F = "stage"  # The `f` of the events whose value is the `RunStage` that begins.

@@ -24,6 +24,7 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.service_check import (
+    MAX_CHECKED_KEYS,
     MIN_RECOVERY_TIME,
     SERVICE_REPORT_F,
     SERVICE_TIMEOUT,
@@ -55,6 +56,7 @@ from weaklink.workloads.watcher import WorkloadWatcher
 ROUNDS = 10  # How often the service check must pass in a row.
 # Simulations of the bundled systems must be cheap, and their `liveness` check sees each timeout.
 BUNDLED_ROUNDS = 2
+BUNDLED_MAX_KEYS = 16
 # The service check sends a program its requests at the plan's rate, within these bounds.
 MIN_CHECK_INTERVAL = 10 * MS
 MAX_CHECK_INTERVAL = 100 * MS
@@ -221,10 +223,11 @@ class GeneratorBuilder:
         if self._is_users_program():  # It may limit the rate of requests.
             interval = round(SECOND / self._plan.resolve_rate(built.workload.rate))
             interval = min(max(interval, MIN_CHECK_INTERVAL), MAX_CHECK_INTERVAL)
-        is_bundled = self._plan.system.name in STATE_MACHINE_SYSTEMS
+        is_brief = self._plan.system.name in STATE_MACHINE_SYSTEMS and not self._runs_processes
         settings = ServiceCheckSettings(
             nodes=[node for node in built.nodes if can_name_nodes or node in self._report.homes],
-            rounds=BUNDLED_ROUNDS if is_bundled and not self._runs_processes else ROUNDS,
+            rounds=BUNDLED_ROUNDS if is_brief else ROUNDS,
+            max_keys=BUNDLED_MAX_KEYS if is_brief else MAX_CHECKED_KEYS,
             interval=interval,
             timeout=self._timeout,
         )

@@ -10,19 +10,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec import Struct
 from msgspec.structs import replace
-from weaklink.harness.generator.stacks import request_stacks
 
 from tests.integration.live.test_run_isolation import wait_until
 from tests.support.conformance.scenario import GetView, InjectActions, ScenarioStep, WaitFor
 from tests.support.live.scripted_programs import run_on_program
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.contracts.driver import DumpStacksCommand
 from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.drivers.live.hosts.stack_dump import dump_stacks, read_core_stack
-from weaklink.harness.generator.base import NOTHING, Context, GeneratorStep
 from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.generator.script import tell_driver
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.report.stacks import condense_dump, select_stacks
 from weaklink.harness.runner.building.build import assemble_test
@@ -55,16 +54,6 @@ int main(int argc, char **argv) { prctl(PR_SET_PTRACER, PR_SET_PTRACER_ANY); rep
 """
 
 
-class AskForStacks(Struct, frozen=True):
-    wants_events = False
-
-    def op(self, ctx: Context) -> GeneratorStep:
-        return request_stacks(ctx, ["n2", "unknown"]), NOTHING
-
-    def update(self, ctx: Context, event: object) -> AskForStacks:
-        return self
-
-
 def read_dumps(directory: Path) -> dict[str, str]:
     _, dumps = separate_stack_dumps(read_all_logs(directory))
     return {stacks.node: stacks.text for stacks in select_stacks([], dumps)}
@@ -85,7 +74,7 @@ def test_requested_stacks_change_no_result(tmp_path: Path, driver: str, dumped: 
     plan = tmp_path / "plan.yaml"
     plan.write_text(f"{{system: raft, nodes: 3, workload: register, driver: {driver}}}")
     test = assemble_test(load_plans([str(plan)], PlanOverrides())[0])
-    interpreter = Interpreter(AskForStacks(), 1, lambda op: None)
+    interpreter = Interpreter(tell_driver(DumpStacksCommand(("n2", "unknown"))), 1, lambda op: None)
     config = replace(test.driver_config, directory=tmp_path)
     result = test.driver.drive(config, interpreter, lambda status: None)
     assert (result.node_failures, len(result.node_states)) == ((), 3)

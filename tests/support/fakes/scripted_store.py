@@ -55,7 +55,7 @@ class StoreRequest(NamedTuple):
         return "n3" if self.is_after else "n2"
 
 
-# Returns an error code, a latency in nanoseconds, or a false value for a prompt success.
+# Returns an error, a latency in nanoseconds, or a false value for a prompt success.
 StoreScript = Callable[[StoreRequest], Any]
 
 
@@ -114,7 +114,7 @@ class _Client:
         node = op.node or self._home
         request = StoreRequest(op, node, age_s, self._is_old, op.key not in store.values, self._rng)
         effect = ScriptedStore.script(request)
-        if effect and isinstance(effect, str):
+        if effect and isinstance(effect, str | list):
             self._completion = fail(op, effect)
             return [SetTimer("done", 2 * SECOND if effect == "timeout" else MS)]
         if op.f == "write":

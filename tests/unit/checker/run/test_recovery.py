@@ -345,3 +345,31 @@ def test_rejections_lengthen_the_reported_recovery() -> None:
 
     run, _ = run_script(script, time_limit="10s")
     assert run.evidence.recovery_ns == pytest.approx(3 * SECOND, abs=400 * MS)
+
+
+@pytest.mark.parametrize("term_ms", [130, 310, 470, 1010, 3000])
+def test_successive_leaders_do_not_count_as_several_servers(term_ms: int) -> None:
+    def script(request: StoreRequest) -> Any:
+        term = 0 if request.is_after else request.op.time // (term_ms * MS)
+        return request.node != f"n{term % 3 + 1}" and "status-421"
+
+    assert judge(script) == "pass"
+
+
+@pytest.mark.parametrize(
+    ("message", "verdict"), [("NOTLEADER n3", "pass"), ("ERR disk", "invalid node-stopped-serving")]
+)
+def test_servers_own_error_code_identifies_a_refusal(message: str, verdict: str) -> None:
+    def script(request: StoreRequest) -> Any:
+        error = ["refused", message if request.is_after else "NOTLEADER n2"]
+        return request.node != request.leader and error
+
+    assert judge(script) == verdict
+
+
+def test_each_retired_key_must_still_be_writable() -> None:
+    def script(request: StoreRequest) -> Any:
+        return request.is_after and is_write(request) and request.op.key == 12 and "status-500"
+
+    workload = {"name": "register", "writes_per_key": 2}
+    assert judge(script, workload=workload) == "invalid key-unavailable"
