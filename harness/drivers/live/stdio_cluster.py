@@ -282,8 +282,9 @@ class StdioLauncher:
         environment = {DATA_DIR_ENV_VAR: member.data_dir, **python_path_variables(self._command)}
         child_stdin, stdin_fd = os.pipe()
         stdout_fd, child_stdout = os.pipe()
-        stdout = os.fdopen(stdout_fd, "rb", 0)
-        stdin = os.fdopen(stdin_fd, "wb", 0)
+        # uvloop closes a descriptor and then its file. Another thread may have reused it by then.
+        stdout = os.fdopen(stdout_fd, "rb", 0, closefd=False)
+        stdin = os.fdopen(stdin_fd, "wb", 0, closefd=False)
         try:
             spec = replace(
                 member.describe_process(),
@@ -293,8 +294,8 @@ class StdioLauncher:
             )
             running = await member.start(spec)
         except BaseException:
-            stdout.close()
-            stdin.close()
+            os.close(stdout_fd)
+            os.close(stdin_fd)
             raise
         finally:
             os.close(child_stdin)
