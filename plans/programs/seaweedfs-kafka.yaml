@@ -2,7 +2,8 @@ title: SeaweedFS's Kafka gateway serves messages at wrong offsets after a restar
 description: >
   Clients send messages through the experimental Kafka gateway of SeaweedFS 4.18, and poll them. The
   gateway is killed once, while the broker and the storage keep running. Afterwards, consumers get
-  other messages at the offsets that producers were given. See docs/findings/seaweedfs-offsets.md.
+  other messages at the offsets that producers were given, and their polls keep timing out.
+  See docs/findings/seaweedfs-offsets.md.
 system:
   services:
     gateway:
@@ -38,4 +39,4 @@ nemesis:
 time_limit: 20s
 concurrency: 6
 rate: 40
-expect: {kafka: invalid}
+expect: {kafka: invalid, availability: invalid}
