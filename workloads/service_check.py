@@ -233,9 +233,10 @@ class ServiceCheck:
                 streak += 1
                 continue
 
+            # A refusal, as at a change of leader, only delays the check. So does its aftermath,
+            # such as a lock that could not be released.
             failed_at.append(self._last_sent)
-            # A change of leader, or a rate limit that the plan declares, only delays the check.
-            if streak and failure.symptom is not ServiceSymptom.REFUSED:
+            if streak and len(failed_at) == 1 and failure.symptom is not ServiceSymptom.REFUSED:
                 relapses += 1
                 streak = 0
             if runner.now >= deadline:
@@ -326,7 +327,7 @@ class ServiceCheck:
                 result.served.setdefault(operation, set()).add(target)
                 return call
             is_excused = result.is_baseline or target in self.exempt_nodes
-            if not (is_excused or report.is_refusal(operation, identify_error(call.last_op))):
+            if not (is_excused or self._is_refusal(step, call)):
                 failure = _make_failure(ServiceSymptom.ERROR, call, [target])
                 break
             result.refused[operation, target] = call
@@ -361,10 +362,7 @@ class ServiceCheck:
             if call.is_ok and (step.shows_effect is None or step.shows_effect(call.result)):
                 self._record_setback(misses)
                 return call, False
-            is_refusal = self._report.is_refusal(
-                classify_operation(request), identify_error(call.last_op)
-            )
-            if is_refusal or not classify_outcome(call.last_op).is_served:
+            if self._is_refusal(step, call) or not classify_outcome(call.last_op).is_served:
                 return call, False
 
             misses.append(call.invoke.time)
@@ -376,6 +374,18 @@ class ServiceCheck:
             if not lacks_effect and waited > CONFLICT_TIME and len(misses) > MIN_FAILURES:
                 return call, False
             yield gen.sleep(max(5 * MS, min(waited, SECOND // 2)))
+
+    def _is_refusal(self, step: ServiceStep, call: Call) -> bool:
+        """Return whether a step got a known refusal.
+
+        The baseline never sends a follower a step that must stay with one client, so any measured
+        code applies to it. No other node can take such a step over, and its round does not pass.
+        """
+        operations = [classify_operation(call.invoke)]
+        if step.client is not None:
+            operations += self._report.measured_refusals
+        code = identify_error(call.last_op)
+        return any(self._report.is_refusal(operation, code) for operation in operations)
 
     def _record_setback(self, failed_at: Sequence[Nanos]) -> None:
         if len(failed_at) >= MIN_FAILURES and failed_at[-1] > failed_at[0] + SECOND:

@@ -423,7 +423,7 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
         return f"{nodes} did not pass the health check: {failure.detail}"
     subject = _describe_request(request)
     if request.key is UNSET and request.call.invoke.value is not None:
-        subject += f" {format_value(request.call.invoke.value)}"
+        subject += f" {format_value(request.call.invoke.value, 100)}"
     subject += f" through {nodes}"
     time = format_duration(round(request.end, -8))
     error = request.call.last_op.error

@@ -67,7 +67,7 @@ class ScriptedStore(StateMachineSystem):
     """Its nodes are idle, and its clients share one dictionary."""
 
     name = "scripted"
-    supports = frozenset({"read", "write"})
+    supports = frozenset({"read", "write", "cas"})
     message = _UnusedMessage
     script: ClassVar[StoreScript]
 
@@ -114,12 +114,15 @@ class _Client:
         node = op.node or self._home
         request = StoreRequest(op, node, age_s, self._is_old, op.key not in store.values, self._rng)
         effect = ScriptedStore.script(request)
+        if op.f == "cas" and not effect and store.values.get(op.key) != op.value[0]:
+            effect = "precondition-failed"
         if effect and isinstance(effect, str | list):
             self._completion = fail(op, effect)
             return [SetTimer("done", 2 * SECOND if effect == "timeout" else MS)]
-        if op.f == "write":
-            store.values[op.key] = op.value
-        self._completion = ok(op, store.values.get(op.key), node=node)
+        if op.f != "read":
+            store.values[op.key] = op.value[1] if op.f == "cas" else op.value
+        result = store.values.get(op.key) if op.f == "read" else op.value
+        self._completion = ok(op, result, node=node)
         return [SetTimer("done", effect or MS)]
 
     def receive(self, source: str, message: Message, now: Nanos) -> Iterable[Effect]:

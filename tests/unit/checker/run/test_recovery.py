@@ -373,3 +373,19 @@ def test_each_retired_key_must_still_be_writable() -> None:
 
     workload = {"name": "register", "writes_per_key": 2}
     assert judge(script, workload=workload) == "invalid key-unavailable"
+
+
+@pytest.mark.parametrize(
+    ("serves_cas", "verdict"), [(True, "pass"), (False, "invalid service-stopped")]
+)
+def test_leader_may_change_between_the_steps_of_one_client(serves_cas: bool, verdict: str) -> None:
+    swaps = []
+
+    def script(request: StoreRequest) -> Any:
+        if request.is_after and request.op.f == "cas":
+            swaps.append(request)
+            if not serves_cas:
+                return "status-503"
+        return request.node != f"n{len(swaps) // 8 % 3 + 1}" and "status-503"
+
+    assert judge(script, workload="cas-register") == verdict
