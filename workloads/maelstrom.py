@@ -294,7 +294,7 @@ def _build_workload(
 
 
 def _make_sequence(*requests: Op | Callable[[], Op]) -> ServiceSequence:
-    """Return a service sequence of independent requests, whose results the checker judges."""
+    """Return a service sequence of independent requests, whose results the checker verifies."""
 
     def check_service(_key: Any) -> ServiceSteps:
         for request in requests:

@@ -197,7 +197,7 @@ class RegisterOpGenerator:
 
 
 def read_key(key: Any) -> ServiceSteps:
-    """Read a key as a step of the service check. The workload's checker judges the value."""
+    """Read a key as a step of the service check. The workload's checker verifies the value."""
     yield ServiceStep(invoke("read", key=key))
 
 

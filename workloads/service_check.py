@@ -43,7 +43,7 @@ RETRY_DELAY = 200 * MS
 CONFLICT_TIME = 250 * MS  # For how long a step may be rejected because of the previous one.
 STREAK_TIME = 5 * SECOND  # Rounds that have passed for this long are enough, however few they are.
 SETTLE_TIME = 2 * SECOND  # An error that lasts this long in the baseline is not part of the start.
-# The check gives up after so many failures beyond its deadline. One may be a stall of the machine.
+# The check gives up after this many failures beyond its deadline, because one may be a stall.
 FINAL_ATTEMPTS = 2
 # Successive leaders may serve in one round, so a node counts only if it served in this many.
 BASELINE_ROUNDS = 3

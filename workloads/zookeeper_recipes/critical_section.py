@@ -504,7 +504,7 @@ class LockOpGenerator:
             for f in critical_ops:
                 request = invoke(f, value if f == "write" else None, key=key)
                 yield ServiceStep(request, client=holder, cleanup=release)
-            if "write" in critical_ops:  # The checkers only judge the order of the writes.
+            if "write" in critical_ops:  # The checkers only verify the order of the writes.
                 read = invoke("read", key=key)
                 yield ServiceStep(
                     read, lambda parts: value in parts, client=holder, cleanup=release

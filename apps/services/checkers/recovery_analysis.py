@@ -3,7 +3,7 @@
 `RecoveryAnalysis` applies the rule in `disruptions.py` to groups of requests. The checker uses it
 for its verdict, and `RecoveryWatcher` to decide how long clients continue. The semantics are under
 "Recovery of custom operations" in apps/docs/reference/recovery.md. These have no known answers, so
-the harness's service check cannot judge them.
+the harness's service check does not apply to them.
 """
 
 from __future__ import annotations
