@@ -354,13 +354,17 @@ class CraqClient:
         if f == TXN and value:  # A transaction goes to the chain that owns its first key.
             routing_key = value[0][1]
         is_first_attempt = True
+        silent_node = None
         while True:
             config = self.layout.chain_for_key(routing_key)
             pinned = self._resolve_pinned_node(op.node, routing_key) if op.node else ""
+            if op.node and pinned == silent_node:
+                pinned = op.node  # Its substitute may have been evicted, so ask for the layout.
             target = pinned or self._choose_node(f, config.nodes, is_first_attempt)
             request = Request(self.client_id, self.request_id, config.epoch, f, key, value)
             reply = yield SendAndWait(target, request, self.attempt_timeout)
             message = None if reply is None else reply.message
+            silent_node = target if reply is None else None
             if reply is not None and type(message) is Reply:
                 return _make_completion(op, message, target if op.node else reply.source)
             if isinstance(message, Redirect) and self._adopt_layout(message.layout):
