@@ -89,13 +89,15 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
             "transfer", {"from": source, "to": target, "amount": rng.randint(1, max_transfer)}
         )
 
-    def check_service(_key: Any) -> ServiceSteps:
+    def check_service(account: int) -> ServiceSteps:
         before = _read_balances((yield ServiceStep(invoke("read"))).result)
         # A program may number its accounts from 1, and then rejects transfers with account 0.
-        known = [account for account in accounts if str(account) in (before or ())]
+        known = [other for other in accounts if str(other) in (before or ())]
         candidates = known if len(known) > 1 else accounts
-        source = max(candidates, key=lambda account: (before or {}).get(str(account)) or 0)
-        target = candidates[candidates.index(source) - 1]
+        source = max(candidates, key=lambda other: (before or {}).get(str(other)) or 0)
+        target = account
+        if account == source or account not in candidates:
+            target = candidates[candidates.index(source) - 1]
         yield ServiceStep(invoke("transfer", {"from": source, "to": target, "amount": 1}))
         yield ServiceStep(
             invoke("read"), lambda result: before is None or _read_balances(result) != before
@@ -110,7 +112,7 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
         checkers={"bank": BankChecker(0, accounts, negative=True)},
         wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),
         workload_operations=frozenset({"transfer", "read"}),
-        service_sequence=ServiceSequence(check_service),
+        service_sequence=ServiceSequence(check_service, lambda: accounts),
     )
 
 

@@ -20,8 +20,11 @@ from tests.integration.verdicts.sabotage.cases import (
     list_onsets,
     run_subject,
 )
+from tests.integration.verdicts.sabotage.stores import BankStore
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.history.op import Op, fail
 from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
 
 # Patterns of `workload/operation/defect/onset`, and why the workload's results stay correct.
@@ -103,6 +106,21 @@ def test_workload_that_ends_before_the_fault_never_passes(subject: str) -> None:
     run = run_subject(subject, Onset.HEALING, Saboteur())
     assert run.exit_code == EXIT_UNKNOWN
     assert GapCode.RECOVERY_NOT_CHECKED in [gap.code for gap in run.gaps]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("account", range(8))
+def test_account_that_stays_locked_fails(account: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    transfer = BankStore.do_transfer
+
+    def transfer_unless_locked(store: BankStore, op: Op) -> Op:
+        if op.time > 2 * SECOND and account in (op.value["from"], op.value["to"]):
+            return fail(op, "status-423")
+        return transfer(store, op)
+
+    monkeypatch.setattr(BankStore, "do_transfer", transfer_unless_locked)
+    run = run_subject("program.bank", Onset.END, Saboteur())
+    assert run.results["availability"].verdict == "invalid"
 
 
 @pytest.mark.quick
