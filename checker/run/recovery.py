@@ -196,20 +196,6 @@ class RecoveryVerdict:
     def _make_violation(
         self, failure: ServiceFailure, request: LedgerEntry | None, message: str
     ) -> Violation:
-        since = self._faults_end
-        if request is not None:
-            peers = [
-                other for other in self._ledger.requests if other.operation == request.operation
-            ]
-            earlier = (
-                other
-                for other in reversed(peers)
-                if other.start <= request.start and other.route == request.route
-                if not other.call.is_ok or other.key in (request.key, UNSET)
-            )
-            failed = takewhile(lambda other: not other.call.is_ok, earlier)
-            since = min((other.end for other in failed), default=request.end)
-
         if failure.symptom is ServiceSymptom.UNHEALTHY:
             code = FindingCode.NODE_UNHEALTHY
         elif failure.symptom is ServiceSymptom.NO_EFFECT:
@@ -234,11 +220,30 @@ class RecoveryVerdict:
             "operations": failure.operation or None,
             "nodes": list(failure.nodes),
             "key": None if request is None or request.key is UNSET else str(request.key),
-            "time_ns": since,
+            "time_ns": self._faults_end if request is None else self._find_onset(request),
             "after_faults": bool(self._faults),
         }
         rule = ConsistencyRule(code, name, f"{subject} {name}: {message}")
         return Violation(rule, f"{message}; {context}", fields=fields)
+
+    def _find_onset(self, request: LedgerEntry) -> Nanos:
+        """Return when the operation began to fail at the request's node, for its key or for all."""
+        first = request
+        has_other_success = False
+        for other in reversed(self._ledger.requests):
+            is_peer = (other.operation, other.route) == (request.operation, request.route)
+            if not is_peer or other.start > request.start:
+                continue
+            if other.key == request.key:
+                if other.call.is_ok:
+                    break
+                first = other
+                has_other_success = False
+            elif other.call.is_ok:
+                has_other_success = True
+            elif not has_other_success:
+                first = other
+        return first.end
 
     def find_hung_request(self, *, clients_retry: bool) -> Violation | None:
         """Return the violation of a request that stayed pending although all faults had ended."""

@@ -13,9 +13,11 @@ from weaklink.harness.analysis.fault_intervals import (
     find_quorum_losses,
     nemesis_events,
 )
+from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.client.served import Outcome
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.nemesis import KILL_POINT
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
@@ -119,11 +121,12 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
     """
     by_f: dict[str, list[Op]] = defaultdict(list)
     by_node: dict[str, list[Op]] = defaultdict(list)
-    for call in history.calls:
-        if call.completion is not None:
-            by_f[call.completion.f].append(call.completion)
-            if call.completion.node:
-                by_node[call.completion.node].append(call.completion)
+    for request in get_ledger(history).requests:
+        completion = request.call.completion
+        if completion is not None and request.outcome is not Outcome.REFUSED:
+            by_f[completion.f].append(completion)
+            if completion.node:
+                by_node[completion.node].append(completion)
 
     notes = [
         RunNote(NoteCode.OPERATION_ALWAYS_FAILED, f"every {f} failed: {reason}")

@@ -32,6 +32,7 @@ from weaklink.harness.contracts.service_check import (
     RecoveryRule,
     RunStage,
     ServiceReport,
+    ServiceSymptom,
 )
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
@@ -173,11 +174,20 @@ class GeneratorBuilder:
         has_health_checks = self._runs_processes and self._is_users_program() and not exempt_nodes
         if report.rule is not RecoveryRule.NONE and has_health_checks and not report.failure:
             report.failure = yield from await_health(runner, deadline)
-        failing = self._silent_nodes.union(report.failure.nodes if report.failure else ())
-        if failing - exempt_nodes:
-            yield tell_driver(DumpStacksCommand(tuple(sorted(failing - exempt_nodes))))
+        if suspects := self._list_suspects().difference(exempt_nodes):
+            yield tell_driver(DumpStacksCommand(tuple(sorted(suspects))))
         if report.rule is not RecoveryRule.NONE or report.declared_refusals:
             yield self._record_report()
+
+    def _list_suspects(self) -> set[NodeId]:
+        """Return the nodes whose stacks may explain why a request was not served."""
+        failure = self._report.failure
+        if failure is None:
+            return self._silent_nodes
+        if failure.is_partial or failure.symptom is ServiceSymptom.UNHEALTHY:
+            return self._silent_nodes.union(failure.nodes)
+        # No node served, and the one that was asked may only have forwarded the request.
+        return set(self._built.nodes)
 
     def _run_final_reads(self, reads: gen.Generator) -> Script[None]:
         if self._report.failure:  # The system has had its time.

@@ -117,7 +117,7 @@ class _Client:
         if op.f == "cas" and not effect and store.values.get(op.key) != op.value[0]:
             effect = "precondition-failed"
         if effect and isinstance(effect, str | list):
-            self._completion = fail(op, effect)
+            self._completion = fail(op, effect, node=node)
             return [SetTimer("done", 2 * SECOND if effect == "timeout" else MS)]
         if op.f != "read":
             store.values[op.key] = op.value[1] if op.f == "cas" else op.value

@@ -86,6 +86,8 @@ def _dump_process(pid: int, log_path: str) -> None:
         resource.prlimit(pid, resource.RLIMIT_CORE, (0, 0))
         _dump_with_signal(pid, signal.SIGABRT, _STDERR, log_path)
     else:
+        # Otherwise the process would resume after gdb, and log its own timeouts amid its stacks.
+        os.kill(pid, signal.SIGSTOP)
         _append(log_path, _run_gdb("all", "-p", str(pid)))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -15,9 +16,12 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.driver import DumpStacksCommand
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.report.warnings import warn_uniform_failures
+from weaklink.harness.runner.building import generators
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.search.shrinker import extract_applied_faults, make_failing_run
 
@@ -117,6 +121,30 @@ def test_system_must_still_create_keys() -> None:
     assert verdict.startswith("invalid")
 
 
+@pytest.mark.parametrize("defect", ["writes", "one key", "writes of a key"])
+def test_outage_does_not_begin_at_an_error_of_the_start_up(defect: str) -> None:
+    is_hit, _ = LASTING_DEFECTS[defect]
+
+    def script(request: StoreRequest) -> Any:
+        is_starting = request.op.time < 500 * MS
+        return (is_starting or (request.is_after and is_hit(request))) and "status-503"
+
+    run, history = run_script(script, time_limit="10s")
+    [finding] = run.results["availability"].findings
+    assert (
+        history.faults[0].time < finding.details["time_ns"] < history.faults[-1].time + 5 * SECOND
+    )
+
+
+def test_stacks_come_from_all_nodes_unless_some_serve(monkeypatch: pytest.MonkeyPatch) -> None:
+    dump_stacks = Mock(wraps=DumpStacksCommand)
+    monkeypatch.setattr(generators, "DumpStacksCommand", dump_stacks)
+    run_script(lambda request: request.is_after and request.node == "n2" and "status-500")
+    dump_stacks.assert_called_with(("n2",))
+    run_script(lambda request: request.is_after and is_write(request) and "status-500")
+    dump_stacks.assert_called_with(("n1", "n2", "n3"))
+
+
 def test_system_that_never_creates_keys_gets_no_fault_and_no_verdict() -> None:
     def script(request: StoreRequest) -> Any:
         return request.op.key > 5 and "status-404"
@@ -131,6 +159,15 @@ def test_measured_refusal_may_move_with_the_leader() -> None:
     run, _ = run_script(refuse_at_followers, limits=[{"p95": "100ms"}], time_limit="12s")
     assert run.exit_code == 0, run.summary
     assert "status-503" in run.evidence.recovery
+
+
+def test_follower_that_refuses_gets_no_note() -> None:
+    _, history = run_script(lambda request: request.node != "n1" and "status-421")
+    assert not warn_uniform_failures(history)
+    _, history = run_script(
+        lambda request: request.node != "n1" and "status-500", has_baseline=False
+    )
+    assert warn_uniform_failures(history)
 
 
 @pytest.mark.parametrize("error", ["status-500", "timeout"])
