@@ -13,5 +13,5 @@ nemesis:
 time_limit: 34s
 concurrency: 6
 rate: 50
-recovery_time: 12s
+recovery_time: 35s  # The former primary needs about 21 s to return as a standby.
 expect: {lost-writes: invalid}
