@@ -225,6 +225,7 @@ class ServiceCheck:
             if not needs_streak and turn >= len(keys):
                 return
             key = keys[turn % len(keys)]
+            started = runner.now
             failure = yield from self._check_round(run, key, turn, is_full=needs_streak)
             if failure is None:
                 self._record_setback(failed_at)
@@ -233,9 +234,11 @@ class ServiceCheck:
                 streak += 1
                 continue
 
+            # The wait for a write that was lost does not show for how long the system was down.
+            is_lost = failure.symptom is ServiceSymptom.NO_EFFECT
+            failed_at.append(started if is_lost else self._last_sent)
             # A refusal, as at a change of leader, only delays the check. So does its aftermath,
             # such as a lock that could not be released.
-            failed_at.append(self._last_sent)
             if streak and len(failed_at) == 1 and failure.symptom is not ServiceSymptom.REFUSED:
                 relapses += 1
                 streak = 0

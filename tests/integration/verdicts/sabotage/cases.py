@@ -127,8 +127,8 @@ def find_workload(subject: str) -> tuple[Any, str]:
     return WORKLOADS_BY_SYSTEM[table] if table else REGISTRY, name
 
 
-def run_subject(subject: str, onset: Onset, saboteur: Saboteur) -> RunResult:
-    """Run a whole plan with one fault in the simulator."""
+def run_subject(subject: str, onset: Onset, saboteur: Saboteur, **keys: Any) -> RunResult:
+    """Run a whole plan with one fault in the simulator. `keys` are added to the plan."""
     store, _, options = SUBJECTS[subject]
     table, workload = find_workload(subject)
     duration = "2s" if onset is Onset.END else "1s"
@@ -153,4 +153,4 @@ def run_subject(subject: str, onset: Onset, saboteur: Saboteur) -> RunResult:
         patch.setattr(
             GeneratorBuilder, "build", lambda self: EventTap(build(self), saboteur.on_event)
         )
-        return run_plan(load_plan(plan), RunOptions(hook=saboteur, findings_only=True))
+        return run_plan(load_plan(plan | keys), RunOptions(hook=saboteur, findings_only=True))

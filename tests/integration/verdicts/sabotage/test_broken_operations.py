@@ -20,11 +20,11 @@ from tests.integration.verdicts.sabotage.cases import (
     list_onsets,
     run_subject,
 )
-from tests.integration.verdicts.sabotage.stores import BankStore
+from tests.integration.verdicts.sabotage.stores import BankStore, QueueStore
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.history.op import Op, fail
+from weaklink.harness.history.op import Op, fail, ok
 from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
 
 # Patterns of `workload/operation/defect/onset`, and why the workload's results stay correct.
@@ -121,6 +121,28 @@ def test_account_that_stays_locked_fails(account: int, monkeypatch: pytest.Monke
     monkeypatch.setattr(BankStore, "do_transfer", transfer_unless_locked)
     run = run_subject("program.bank", Onset.END, Saboteur())
     assert run.results["availability"].verdict == "invalid"
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("outage_s", "verdict"), [(2, "valid"), (9, "invalid")])
+def test_wait_for_a_lost_write_is_no_outage(
+    outage_s: int, verdict: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    enqueue = QueueStore.do_enqueue
+    losses: list[Op] = []
+
+    def fail_and_then_lose_one(store: QueueStore, op: Op) -> Op:
+        if op.time < 3 * SECOND or losses:
+            return enqueue(store, op)
+        if op.time < (3 + outage_s) * SECOND:
+            return fail(op, "unavailable")
+        losses.append(op)
+        return ok(op, op.value)
+
+    monkeypatch.setattr(QueueStore, "do_enqueue", fail_and_then_lose_one)
+    run = run_subject("total-queue+native", Onset.END, Saboteur(), recovery_time="5s")
+    assert run.results["total-queue"].verdict == "invalid"
+    assert run.results["availability"].verdict == verdict
 
 
 @pytest.mark.quick
