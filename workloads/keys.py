@@ -72,7 +72,7 @@ class KeyPool:
 
     Attributes:
         active: The key in each slot.
-        retired: The keys that were replaced, oldest first.
+        retired: The keys that were replaced, and those of the service check, oldest first.
         replaces_keys: Whether any key is ever replaced.
     """
 
@@ -80,6 +80,7 @@ class KeyPool:
         self.active = numbered_keys(options.keys)
         self.retired: list[int] = []
         self._newest = list(self.active)
+        self._check_keys: set[int] = set()
         self._lifetimes = _choose_lifetimes(options, default_writes_per_key)
         self.replaces_keys = inf not in self._lifetimes
         self._write_counts = dict.fromkeys(self.active, 0)
@@ -108,15 +109,30 @@ class KeyPool:
         return (key - 1) % len(self.active)
 
     def create_key(self, slot: int = 0) -> int:
-        """Return a key of a slot that has not been used, and that is not returned again."""
+        """Return a new key of a slot for the service check.
+
+        The key is retired at once, so that later reads and checks cover what is written to it.
+        """
+        key = self._allocate_key(slot)
+        self.retired.append(key)
+        self._check_keys.add(key)
+        return key
+
+    def choose_companions(self, key: int, count: int) -> list[int]:
+        """Return a key of each of up to `count` slots after that of `key`.
+
+        They are the active keys, unless `key` is from `create_key`. Then they are new ones, so that
+        writing them cannot hide a lost write of the workload.
+        """
+        offsets = range(1, min(count + 1, len(self.active)))
+        slots = [(self.find_slot(key) + offset) % len(self.active) for offset in offsets]
+        if key in self._check_keys:
+            return [self._allocate_key(slot) for slot in slots]
+        return [self.active[slot] for slot in slots]
+
+    def _allocate_key(self, slot: int) -> int:
         self._newest[slot] += len(self.active)
         return self._newest[slot]
-
-    def choose_companion(self, key: int) -> int:
-        """Return a key of the next slot: its active one if `key` was used, and else a new one."""
-        slot = (self.find_slot(key) + 1) % len(self.active)
-        is_used = key in self.active or key in self.retired
-        return self.active[slot] if is_used else self.create_key(slot)
 
     def sample_used_keys(self) -> list[int]:
         """Return the active keys, and as many retired ones of all ages as a check can cover."""
@@ -142,7 +158,7 @@ class KeyPool:
         self._write_counts[key] += 1
         slot = self.find_slot(key)
         if self._write_counts[key] == self._lifetimes[slot]:
-            successor = self.create_key(slot)
+            successor = self._allocate_key(slot)
             self.active[slot] = successor
             self._write_counts[successor] = 0
             del self._write_counts[key]

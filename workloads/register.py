@@ -56,7 +56,6 @@ class FinalKeyReads(Struct, frozen=True):
     of thousands of keys would take hours, and the availability check reports its failures.
     Transactions name no node, so any that keeps failing ends the reads.
 
-
     Attributes:
         pool: The keys. It is first consulted when the final reads begin.
         make_reads: Returns the operations that read some keys.

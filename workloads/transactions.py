@@ -143,14 +143,14 @@ class TxnOpGenerator:
         return [invoke("txn", reads[start : start + self._max_length]) for start in starts]
 
     def make_service_sequence(self) -> ServiceSequence:
-        """Return the sequence that commits writes of two keys, and then reads of them."""
+        """Return the sequence that commits the largest kind of transaction, and reads it back."""
 
         def read(key: int) -> ServiceSteps:
             yield ServiceStep(invoke("txn", [["r", key, None]]))
 
         def write_and_read(key: int) -> ServiceSteps:
             # A transaction on several keys often takes another path, such as a two-phase commit.
-            keys = list(dict.fromkeys([key, self._pool.choose_companion(key)]))[: self._max_length]
+            keys = [key, *self._pool.choose_companions(key, self._max_length - 1)]
             write = yield ServiceStep(
                 lambda: invoke("txn", [[self._write_f, each, next(self._values)] for each in keys])
             )

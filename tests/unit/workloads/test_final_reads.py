@@ -38,14 +38,15 @@ def test_queue_is_drained_through_the_client_that_is_served() -> None:
     assert history[-1].code == "empty"
 
 
-@pytest.mark.parametrize(("max_length", "key_count"), [(1, 1), (6, 2)])
+@pytest.mark.parametrize(("max_length", "key_count"), [(1, 1), (3, 3)])
 def test_transaction_before_the_final_reads_writes_only_new_keys(
     max_length: int, key_count: int
 ) -> None:
     options = TransactionsOptions(max_txn_length=max_length)
     sequence = build_rw_register_workload(options, nodes=["n1"], rng=Random(0)).service_sequence
     assert sequence and sequence.create_key
+    used_keys = sequence.list_keys()
     make_write = next(sequence.run(sequence.create_key())).request
     assert callable(make_write)
     keys = {key for _, key, _ in make_write().value}
-    assert len(keys) == key_count and keys.isdisjoint(sequence.list_keys())
+    assert len(keys) == key_count and keys.isdisjoint(used_keys)
