@@ -128,6 +128,8 @@ class AvailabilityChecker:
             scope, series = find_longest_failure_series(requests, started)
             if series.length > longest.length + IDLE_THRESHOLD:  # Idle clients may hide an outage.
                 data["longest_outage"] += f"; {describe_sparse_failures(scope, series)}"
+        elif longest.length < MIN_RECOVERY_TIME:
+            data["longest_outage"] += "; a failure of only some nodes or keys is not an outage"
         return _make_result(history, outcome, data)
 
     def _check_recovery(

@@ -294,7 +294,7 @@ def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
 
     def format_element(element: _AnomalousElement) -> str:
         value = formatting.format_value(element.value)
-        return f"{value} of set {element.key}" if has_many_sets else value
+        return f"{value} (key {element.key})" if has_many_sets else value
 
     text = formatting.join_truncated(map(format_element, ordered))
     return (

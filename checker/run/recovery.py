@@ -187,10 +187,7 @@ class RecoveryVerdict:
                 for other in peers
             )
         ):
-            return (
-                "this error also occurs without a fault",
-                f"If a healthy system may give it, add `refusals: [{request.code}]` to the plan.",
-            )
+            return "this error also occurs without a fault", _suggest_refusal(request)
         return None
 
     def _make_violation(
@@ -224,6 +221,8 @@ class RecoveryVerdict:
             "after_faults": bool(self._faults),
         }
         rule = ConsistencyRule(code, name, f"{subject} {name}: {message}")
+        if failure.is_intermittent and request and request.outcome is Outcome.ERROR:
+            context += f". {_suggest_refusal(request)}"
         return Violation(rule, f"{message}; {context}", fields=fields)
 
     def _find_onset(self, request: LedgerEntry) -> Nanos:
@@ -256,7 +255,7 @@ class RecoveryVerdict:
                 continue  # It may have drained a long queue.
             if clients_retry or request.start >= self._healed_at:
                 message = (
-                    f"{_describe_request(request)} through {request.node} hung for "
+                    f"{_describe_request_and_node(request)} hung for "
                     f"{format_duration(request.end - start)} from {format_duration(start)}, "
                     f"without an active fault; the limit is {format_duration(limit)}"
                 )
@@ -347,10 +346,14 @@ class RecoveryVerdict:
             for request in sent
             if request.key is not UNSET and request.stage is not RunStage.FINAL_READS
         ]
-        for series, end in find_failure_series(with_key, _describe_request):
-            if end is not None:
-                start = max(series[0].start, self._healed_at)
-                yield start, [request.start for request in series], end.end, _describe_request(end)
+        # A node that cannot reach one shard serves other keys, and other nodes serve that key.
+        for describe in (_describe_request, _describe_request_and_node):
+            for series, end in find_failure_series(with_key, describe):
+                if end is not None:
+                    times = [request.start for request in series]
+                    is_prompt = times[0] < self._healed_at + SECOND
+                    start = self._healed_at if is_prompt else times[0]
+                    yield start, times, series[-1].end, describe(end)
 
     def _describe_rule(self) -> str:
         if self._report.rule is RecoveryRule.REPETITION:
@@ -383,8 +386,7 @@ class RecoveryVerdict:
                     GapCode.NODE_NOT_SERVING,
                     f"{last.node} does not serve `{last.operation}` (last error: {last.code}), and "
                     "the run does not show whether it is meant to",
-                    f"Look for the cause in the log of {last.node}. If a healthy node may give "
-                    f"this error, add `refusals: [{last.code}]` to the plan.",
+                    f"Look for the cause in the log of {last.node}. {_suggest_refusal(last)}",
                 )
         return None
 
@@ -416,9 +418,17 @@ def _find_request(ledger: RequestLedger, failure: ServiceFailure) -> LedgerEntry
     return next(matches, None)
 
 
+def _suggest_refusal(request: LedgerEntry) -> str:
+    return f"If a healthy node may give this error, add `refusals: [{request.code}]` to the plan."
+
+
 def _describe_request(request: LedgerEntry) -> str:
     key = "" if request.key is UNSET else f" of key {request.key}"
     return f"`{request.operation}`{key}"
+
+
+def _describe_request_and_node(request: LedgerEntry) -> str:
+    return f"{_describe_request(request)} through {request.node}"
 
 
 def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:

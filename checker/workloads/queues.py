@@ -148,7 +148,7 @@ def _explain_duplicate(
     rule = ConsistencyRule(
         FindingCode.DUPLICATE_DELIVERY,
         "taken twice",
-        f"the queue delivered {values} more than once",
+        f"the queue made duplicate deliveries of {values}",
     )
     return Violation(rule, message, dequeues[-1], earlier)
 

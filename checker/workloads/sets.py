@@ -371,7 +371,7 @@ def _explain_duplicate(calls: Sequence[Call], duplicates: Collection[Hashable]) 
     value = next(iter(duplicates))
     read = next(r for r in ok_calls(calls, "read") if Counter(read_elements(r))[value] > 1)
     message = f"{format_process(read)} read {formatting.format_value(value)} more than once"
-    headline = f"a read returned {_format_values(duplicates)} more than once"
+    headline = f"a read returned duplicates of {_format_values(duplicates)}"
     suffix = total_suffix(len(duplicates), "such elements")
     return Violation(
         ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, "duplicate", headline),

@@ -99,6 +99,19 @@ def test_defect_that_ends_is_timed(
     assert judge(script, time_limit=time_limit, **keys) == verdict
 
 
+@pytest.mark.parametrize(("seconds", "verdict"), [(4, "pass"), (8, "invalid recovered-late")])
+def test_node_that_cannot_reach_one_shard_is_timed(seconds: int, verdict: str) -> None:
+    def script(request: StoreRequest) -> Any:
+        is_hit = request.node == "n2" and request.op.key == 1
+        return 0 <= request.age_s < seconds and is_hit and "status-503"
+
+    keys = {"workload": FIXED_KEYS, "time_limit": "15s", "recovery_time": "5s", "rate": 200}
+    assert judge(script, **keys) == verdict
+    run, _ = run_script(script, **keys)
+    recovery_ns = run.results["availability"].data["recovery_ns"]
+    assert recovery_ns == pytest.approx(seconds * SECOND, abs=500 * MS)
+
+
 @pytest.mark.parametrize("time_limit", ["3s", "10s"])
 def test_recovery_time_is_that_of_the_slowest_node(time_limit: str) -> None:
     def script(request: StoreRequest) -> Any:
@@ -143,6 +156,11 @@ def test_stacks_come_from_all_nodes_unless_some_serve(monkeypatch: pytest.Monkey
     dump_stacks.assert_called_with(("n2",))
     run_script(lambda request: request.is_after and is_write(request) and "status-500")
     dump_stacks.assert_called_with(("n1", "n2", "n3"))
+
+
+def test_key_that_only_the_baseline_wrote_is_checked_again() -> None:
+    verdict = judge(lambda request: request.is_after and request.op.key == 6 and "status-500")
+    assert verdict == "invalid key-unavailable"
 
 
 def test_system_that_never_creates_keys_gets_no_fault_and_no_verdict() -> None:
