@@ -116,11 +116,10 @@ class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
         ),
         ports={"client": 2181, "peer": 2888, "election": 3888},
         startup_timeout_s=60.0,
-        fatal_log_patterns=(
-            "First digest mismatch",
-            "Digests are not matching",
-            "but next pending txn",
-        ),
+        # `DataTree.compareDigest` logs the first pattern once a server's tree differs from the
+        # leader's. "Digests are not matching" can also come from the comparison with a snapshot,
+        # which is fuzzy, although the tree is correct once the log has been replayed.
+        fatal_log_patterns=("First digest mismatch", "but next pending txn"),
     )
     client_settings = ClientSettings(
         library=ClientLibrary("kazoo", "kazoo"), read_operations=READ_OPERATIONS

@@ -242,7 +242,7 @@ def test_invalid_pattern_is_reported_at_its_line(
     assert message.startswith(f"{file}:{expected_error}")
 
 
-# For each database: a log line that indicates a bug, and one that a fault can cause.
+# For each database: a log line that indicates a bug, and those that a fault can cause.
 BUG_AND_FAULT_LOG_LINES = {
     "etcd": (
         "panic: runtime error: invalid memory address or nil pointer dereference",
@@ -250,7 +250,8 @@ BUG_AND_FAULT_LOG_LINES = {
     ),
     "nats": ("fatal error: concurrent map writes", "[ERR] JetStream out of resources"),
     "zookeeper-server": (
-        "ERROR DataTree - Digests are not matching. Value is Zxid.",
+        "ERROR DataTree - First digest mismatch on txn: 72057594037927936,5,8589935189",
+        "WARN DataTree - Message:Digests are not matching. Value is Zxid. Value:8589935188",
         "ERROR ZooKeeperCriticalThread - Severe unrecoverable error, from thread : SyncThread:1",
     ),
     "redis": (
