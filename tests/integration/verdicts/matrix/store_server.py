@@ -25,7 +25,7 @@ from typing import Any
 
 VICTIM = "n2"
 ONSET_S = 2.5  # After the first request.
-BREAKAGE_S = 7.0  # Refusals prolong the baseline, which would measure an earlier error as one.
+WORKLOAD_KEY = 2  # No request of the baseline begins with this key.
 ELECTION_S = 1.5
 LAGGING_DUMPS = 8  # How many dumps a lagging follower needs to catch up.
 
@@ -66,6 +66,13 @@ class Replica:
         """Return the time since any node got its first request."""
         self._start_path.open("a").close()
         return time.time() - self._start_path.stat().st_mtime
+
+    def has_workload_begun(self, key: int) -> bool:
+        """Note the first key of a request, and return whether the baseline is over."""
+        marker = self._start_path.with_name("workload")
+        if key == WORKLOAD_KEY:
+            marker.touch()
+        return marker.exists()
 
     def shows(self, behavior: Behavior) -> bool:
         is_affected = self.behavior is behavior and self.node == VICTIM
@@ -116,6 +123,8 @@ class Handler(BaseHTTPRequestHandler):
         replica = self.replica
         behavior = replica.behavior
         elapsed_s = replica.measure_elapsed_s()
+        # The baseline would measure an earlier error of the followers as their refusal.
+        has_workload_begun = replica.has_workload_begun(micro_ops[0][1])
 
         if replica.shows(Behavior.FATAL_SIGNAL):
             die_of_segmentation_fault()
@@ -140,7 +149,7 @@ class Handler(BaseHTTPRequestHandler):
             values = results[0][2]
             latest = values[-1] if not writes and values else None
             self._respond(200, {"results": results, "latest": latest})
-        elif behavior is Behavior.FOLLOWERS_BREAK and elapsed_s >= BREAKAGE_S:
+        elif behavior is Behavior.FOLLOWERS_BREAK and has_workload_begun:
             self._respond(500, "internal error")
         elif self.members:
             self._respond(307, "not the leader", Location=f"http://{self.members[leader]}/txn")
