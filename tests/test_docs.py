@@ -30,7 +30,6 @@ from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags, plan_fr
 ROOT = Path(__file__).parents[1]
 PAGES = [page for tree in TREES for page in (*tree.glob("*.md"), *tree.glob("docs/**/*.md"))]
 PAGES.append(ROOT / "results/README.md")
-PAGES.remove(ROOT / "CHANGELOG.md")  # It names deprecated commands.
 APPS = ROOT / "apps"  # These tests also pass if it has been removed.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)

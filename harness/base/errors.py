@@ -22,7 +22,6 @@ from traceback import walk_tb
 from typing import Any, NamedTuple, Self, TypedDict, Unpack
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.former_names import FORMER_NAMES
 from weaklink.harness.base.suggestions import find_suggestion
 
 
@@ -344,9 +343,6 @@ def suggest_spelling(name: str, candidates: Collection[str]) -> str:
     >>> suggest_spelling("xyz", ["craq", "raft"])
     'one of craq, raft'
     """
-    for former, current in FORMER_NAMES:
-        if name == former and current in candidates:
-            return f"did you mean {current!r}?"
     if suggestion := find_suggestion(name, candidates):
         return suggestion.question
     return f"one of {', '.join(sorted(candidates))}"

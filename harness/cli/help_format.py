@@ -10,7 +10,6 @@ import click
 
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.cli.old_names import explain_old_name
 
 
 class HelpSection(NamedTuple):
@@ -57,8 +56,6 @@ class SectionedGroup(click.Group):
         name = args[0]
         if name in self.commands or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
-        if explanation := explain_old_name(name, self.commands):
-            raise click.UsageError(explanation, ctx)
         if suggestion := find_suggestion(name, self.commands):
             raise click.UsageError(f"No such command {name!r}: {suggestion.question}", ctx)
         raise click.UsageError(f"No such command {name!r}.", ctx)

@@ -25,7 +25,6 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
-from weaklink.harness.cli.old_names import explain_old_name
 
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
@@ -126,8 +125,6 @@ def _describe_unknown_option(error: click.NoSuchOption) -> str:
     name = error.option_name
     params = error.ctx.command.get_params(error.ctx) if error.ctx else []
     options = [option for param in params for option in param.opts if option.startswith("--")]
-    if explanation := explain_old_name(name, options):
-        return explanation
     if suggestion := find_suggestion(name, options):
         return f"No such option {name!r}: {suggestion.question}"
     return f"No such option {name!r}."

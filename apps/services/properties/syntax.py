@@ -21,7 +21,6 @@ from weaklink.apps.services.properties.query_types import EXIT_STATUS, ChainedQu
 from weaklink.apps.services.properties.sql_aggregates import returns_one_aggregate
 from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.former_names import FORMER_NAMES
 from weaklink.harness.base.options import (
     Duration,
     OptionCode,
@@ -59,13 +58,10 @@ class Emptiness(StrEnum):
 
 
 def find_similar_keyword(expect: object) -> str | None:
-    """Return "empty" or "not_empty" if `expect` is that keyword, its former name or a typo."""
+    """Return "empty" or "not_empty" if `expect` is that keyword or a misspelling of it."""
     if not isinstance(expect, str):
         return None
     keywords = [member.value for member in Emptiness]
-    for keyword in keywords:
-        if (expect, keyword) in FORMER_NAMES:
-            return keyword
     return next(iter(get_close_matches(expect.lower(), keywords, n=1, cutoff=0.8)), None)
 
 

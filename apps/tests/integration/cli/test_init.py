@@ -90,9 +90,9 @@ def test_existing_file_is_not_overwritten() -> None:
     assert Path("server.py").read_text() == SERVER
 
 
-def test_removed_option_is_not_taken_for_the_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_option_is_not_taken_for_the_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["init", "--openapi", "api.json", *COMMAND]) == EXIT_USAGE
-    assert "was removed" in capsys.readouterr().err
+    assert "--openapi" in capsys.readouterr().err
     assert not Path("plan.yaml").exists()
 
 
