@@ -13,7 +13,7 @@ NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard ha
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test test-slow real check coverage docs reference bench night claims format constraints clean
+.PHONY: demo test test-slow real lint check coverage docs reference bench night claims format constraints clean
 
 demo: .venv/ready
 	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live --record
@@ -31,11 +31,13 @@ test-slow: .venv/ready-dev
 real: .venv/ready-dev
 	@$(TESTS) --real -rs $(if $(PART),--suite real --part $(PART))
 
-check: .venv/ready-dev
+lint: .venv/ready-dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/mypy
+
+check: lint
 	$(TESTS) --suite quick -m "not live"
 
 coverage: .venv/ready-dev
