@@ -57,10 +57,15 @@ class Emptiness(StrEnum):
     NOT_EMPTY = "not_empty"
 
 
+_EMPTINESS_SYNONYMS = {"nothing": Emptiness.EMPTY, "something": Emptiness.NOT_EMPTY}
+
+
 def find_similar_keyword(expect: object) -> str | None:
-    """Return "empty" or "not_empty" if `expect` is that keyword or a misspelling of it."""
+    """Return "empty" or "not_empty" if `expect` is that keyword, a synonym or a misspelling."""
     if not isinstance(expect, str):
         return None
+    if expect in _EMPTINESS_SYNONYMS:
+        return _EMPTINESS_SYNONYMS[expect].value
     keywords = [member.value for member in Emptiness]
     return next(iter(get_close_matches(expect.lower(), keywords, n=1, cutoff=0.8)), None)
 
