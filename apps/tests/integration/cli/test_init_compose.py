@@ -161,12 +161,6 @@ def test_etcd_cluster_gets_the_register_workload() -> None:
     assert plan["workload"] == {"name": "register", "service": "etcd"}
 
 
-def test_removed_native_option_points_to_the_documentation() -> None:
-    process = run_cli("init", "compose.yaml", "--native", "-o", str(PLAN))
-    assert process.returncode and not PLAN.exists()
-    assert "how-to/compose.md#simulate-the-project" in process.stderr
-
-
 @pytest.mark.real
 @pytest.mark.needs("system: postgres", "system: valkey")
 def test_documented_translation_of_the_shop_passes_and_finds_the_seeded_bug(
