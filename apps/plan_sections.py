@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 from msgspec import DecodeError, Meta, Struct, json
 from msgspec.structs import replace
 
+from weaklink import systems
 from weaklink.harness.base.options import (
     Duration,
     OneOrMany,
@@ -25,7 +26,14 @@ from weaklink.harness.base.options import (
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path, short_name
-from weaklink.harness.plan.schema import DEFAULT_NODES, DisabledCheck, Plan, PlanSection
+from weaklink.harness.plan.kind import PlanKind
+from weaklink.harness.plan.schema import (
+    DEFAULT_NODES,
+    NO_WORKLOAD,
+    DisabledCheck,
+    Plan,
+    PlanSection,
+)
 from weaklink.harness.plan.yaml_source import PlanNode
 
 if TYPE_CHECKING:
@@ -36,6 +44,27 @@ else:  # The annotations of a section are evaluated for every plan, and few have
 COMPOSE = "compose"  # The system of a plan that names a Compose file.
 OPERATIONS = "operations"  # The workload of a plan that defines its own operations.
 COMMAND = "command"  # The workload of a plan whose requests come from a command.
+
+# A plan with its own operations or properties, or with faults at steps.
+APPLICATION_KIND = PlanKind(
+    workload_builder="weaklink.apps.services.building.workload_builder:ApplicationWorkloadBuilder",
+    run_assembler="weaklink.apps.services.building.assembler:ApplicationAssembler",
+    smoke_checker="weaklink.apps.services.building.smoke:ApplicationSmokeChecker",
+    report_extension="weaklink.apps.services.report.extension:ApplicationReportExtension",
+    fuzz_support="weaklink.apps.services.fuzzing:ApplicationFuzzSupport",
+)
+# One run of a sweep.
+SWEEP_SESSION_KIND = PlanKind(
+    workload_builder=APPLICATION_KIND.workload_builder,
+    run_assembler="weaklink.apps.sweep.assembler:SessionAssembler",
+    smoke_checker=APPLICATION_KIND.smoke_checker,
+    report_extension="weaklink.apps.sweep.report.extension:SessionReportExtension",
+)
+# Programs or databases that a test has started with `weaklink.start`.
+STARTED_SERVICES_KIND = PlanKind(
+    cluster="weaklink.apps.cluster.client:ServiceCluster",
+    cluster_session="weaklink.apps.cluster.session:ApplicationSession",
+)
 
 _REQUEST = "(get|put|post|patch|delete|json|form|text|headers|value_path|capture|sql|redis|run)"
 _REQUEST_FIELD = re.compile(
@@ -102,10 +131,12 @@ class ApplicationSection(PlanSection):
 
         return {"properties": PropertyOptions}
 
-    def find_kind(self, plan: Plan) -> str | None:
+    def find_kind(self, plan: Plan) -> PlanKind | None:
+        if plan.workload.name == NO_WORKLOAD:
+            return None if plan.system.name in systems.REGISTRY else STARTED_SERVICES_KIND
         has_own_keys = self.settle is not None or defines_operations_or_properties(plan)
         if has_own_keys or has_scenario(plan) or tracks_steps(plan):
-            return "application"
+            return APPLICATION_KIND
         return None
 
     def needs_services(self, plan: Plan) -> bool:
@@ -221,8 +252,8 @@ class SweepSection(PlanSection):
     def dump(self, *, compact: bool) -> dict[str, Any]:
         return dump_options(self) if compact else {"observe": {}, **dump_options(self)}
 
-    def find_kind(self, plan: Plan) -> str | None:
-        return "sweep-session" if self.sweep_session else None
+    def find_kind(self, plan: Plan) -> PlanKind | None:
+        return SWEEP_SESSION_KIND if self.sweep_session else None
 
 
 def get_session(plan: Plan) -> SessionSpec | None:

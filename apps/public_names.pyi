@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from weaklink.apps.cluster.client import Cluster as Cluster
+from weaklink.apps.cluster.client import ServiceCluster as ServiceCluster
 from weaklink.apps.services.workload.users.api import (
     Indeterminate as Indeterminate,
     Rejected as Rejected,
@@ -26,7 +26,7 @@ from weaklink.apps.sweep.events import (
 from weaklink.apps.sweep.report.sweep_report import CaseReport as CaseReport
 from weaklink.apps.sweep.result import SweepResult as SweepResult
 
-# The harness's function, which returns this package's subclass.
+# The harness's function, which returns this package's subclass for programs and databases.
 def start(
     plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
-) -> Cluster: ...
+) -> ServiceCluster: ...

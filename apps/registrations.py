@@ -17,6 +17,7 @@ EXTENDED_COMMANDS = {
 HELP_SECTIONS = {"applications": "weaklink.apps.cli.definitions:HELP_SECTION"}
 HOST_FEATURES = {"simulation": "weaklink.apps.simulation.host_features:NATIVE_SIMULATION"}
 PUBLIC_NAMES = {  # public_names.pyi repeats them for type checkers.
+    "ServiceCluster": "weaklink.apps.cluster.client:ServiceCluster",
     "Indeterminate": "weaklink.apps.services.workload.users.api:Indeterminate",
     "Rejected": "weaklink.apps.services.workload.users.api:Rejected",
     "User": "weaklink.apps.services.workload.users.api:User",
@@ -47,19 +48,6 @@ PLAN_SECTIONS = {
     "compose": "weaklink.apps.plan_sections:ComposeSection",
     "sweep": "weaklink.apps.plan_sections:SweepSection",
 }
-# By `Plan.kind`.
-WORKLOAD_BUILDERS = {
-    "application": "weaklink.apps.services.building.workload_builder:ApplicationWorkloadBuilder",
-    "sweep-session": "weaklink.apps.services.building.workload_builder:ApplicationWorkloadBuilder",
-}
-RUN_ASSEMBLERS = {
-    "application": "weaklink.apps.services.building.assembler:ApplicationAssembler",
-    "sweep-session": "weaklink.apps.sweep.assembler:SessionAssembler",
-}
-SMOKE_CHECKERS = {
-    "application": "weaklink.apps.services.building.smoke:ApplicationSmokeChecker",
-    "sweep-session": "weaklink.apps.services.building.smoke:ApplicationSmokeChecker",
-}
 WORKLOADS = {
     "operations": "weaklink.apps.services.workload.generator:build_custom_workload",
     "command": "weaklink.apps.services.workload.command:build_command_workload",
@@ -79,24 +67,14 @@ DRIVER_PROVIDERS = {"process-sim": "weaklink.apps.simulation.provider:PROVIDER"}
 
 CLUSTER_SELECTORS = {"application": "weaklink.apps.cluster.selection:ApplicationClusterSelector"}
 AUXILIARY_SERVICES = {"stub": "weaklink.apps.services.stubs.options:StubService"}
-SUBCLASSES = {
-    "BaseCluster": "weaklink.apps.cluster.client:Cluster",
-    "ClusterSession": "weaklink.apps.cluster.session:ApplicationSession",
-    "WeaklinkFixture": "weaklink.apps.pytest_fixture:SimulationFixture",
-}
 
 
 # Results, reports and searches
 
-REPORT_EXTENSIONS = {
-    "application": "weaklink.apps.services.report.extension:ApplicationReportExtension",
-    "sweep-session": "weaklink.apps.sweep.report.extension:SessionReportExtension",
-}
 FAILURE_SECTIONS = {
     "sweep_case": "weaklink.apps.sweep.report.extension:render_case_markdown",
     "sequence": "weaklink.apps.services.report.extension:render_sequence_markdown",
 }
-FUZZ_SUPPORT = {"application": "weaklink.apps.services.fuzzing:ApplicationFuzzSupport"}
 FAULT_VARIATIONS = {"http": "weaklink.apps.intercept.http_variation:HTTP_VARIATION"}
 ACCEPTED_FILE_FORMATS = {"sweep": "weaklink.apps.sweep.acceptance:AcceptedFindings"}
 PAGE_MARKS = {

@@ -11,8 +11,9 @@ from typing import Any
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
-from weaklink.harness.cluster.client import BaseCluster
+from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.cluster.system_loader import load_system
+from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import build_tree
@@ -139,7 +140,7 @@ def _format_dimension(key: str, values: Sequence[Any]) -> str:
 
 def start(
     plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
-) -> BaseCluster:
+) -> Cluster:
     """Start a plan's system, so that a test can send requests to it and inject faults.
 
     The plan needs only a `system`. Its workload, faults and checks are ignored. The system runs
@@ -148,8 +149,8 @@ def start(
     Args:
         plan: A plan file, the name of a bundled plan, or a mapping; see `run`.
         *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim".
-        disk_faults: Whether to track syncs and renames, which takes time. `Cluster.step_fault`
-            needs that for `power-loss`, and for steps at the disk.
+        disk_faults: Whether to track syncs and renames, which takes time. `step_fault` needs that
+            for `power-loss`, and for steps at the disk.
 
     Returns:
         The cluster, whose nodes are ready. It is a context manager: on exit it stops every node,
@@ -160,12 +161,11 @@ def start(
         InfrastructureError: If the nodes cannot be started.
     """
     __tracebackhide__ = True
-    from weaklink.harness.cluster.public import Cluster
-
     source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
     loaded_plan, system = load_system(PlanDraft(source, overrides))
     prepare_dependencies(loaded_plan, [system])
-    return Cluster(loaded_plan, system, disk_faults=disk_faults)
+    cluster_class = load_class(loaded_plan.kind.cluster, Cluster)
+    return cluster_class(loaded_plan, system, disk_faults=disk_faults)
 
 
 def load_and_run_plan(

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from weaklink.harness.cluster.client import BaseCluster
+    from weaklink.harness.cluster.client import Cluster
     from weaklink.harness.runner.publishing.matrices import MatrixResult
     from weaklink.harness.store.run_result import RunResult
 
@@ -26,15 +26,13 @@ if TYPE_CHECKING:
 class WeaklinkFixture:
     """Provides `weaklink.run`, `weaklink.run_matrix` and `weaklink.start` to one test.
 
-    An optional package adds methods by registering a subclass in `SUBCLASSES`.
-
     Args:
         directory: The test's temporary directory, in which runs are stored.
     """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self.clusters: list[BaseCluster] = []
+        self.clusters: list[Cluster] = []
 
     def __call__(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> RunResult:
         """Run a plan, and fail the test if a verdict is unexpected or unknown.
@@ -80,7 +78,7 @@ class WeaklinkFixture:
 
     def start(
         self, plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
-    ) -> BaseCluster:
+    ) -> Cluster:
         """Start a plan's system, which is stopped when the test ends.
 
         The test fails if a node crashes unexpectedly. A failed test's report includes the faults
@@ -92,11 +90,8 @@ class WeaklinkFixture:
         self.clusters.append(start(plan, *overrides, disk_faults=disk_faults))
         return self.clusters[-1]
 
-    def annotate(self, error: BaseException) -> None:
-        """Add notes to the exception of a failed test. Clusters add their own."""
-
     def close(self) -> None:
-        """Stop everything that the test has started."""
+        """Stop the clusters that the test has started."""
         with ExitStack() as cleanup:
             for cluster in self.clusters:
                 cleanup.callback(cluster.close)
@@ -105,14 +100,12 @@ class WeaklinkFixture:
 @pytest.fixture
 def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
     """Provide `weaklink(plan)`, and methods such as `weaklink.start(plan)`."""
-    from weaklink.harness.base.extensions import find_subclass
-
-    fixture = find_subclass(WeaklinkFixture)(tmp_path)
+    fixture = WeaklinkFixture(tmp_path)
     yield fixture
     fixture.close()
 
 
-def _open_clusters(item: pytest.Item) -> list[BaseCluster]:
+def _open_clusters(item: pytest.Item) -> list[Cluster]:
     """Return the running clusters that a test started, or received from any of its fixtures."""
     module = sys.modules.get("weaklink.harness.cluster.client")  # Most tests never import it.
     if module is None:
@@ -121,9 +114,7 @@ def _open_clusters(item: pytest.Item) -> list[BaseCluster]:
     for value in getattr(item, "funcargs", {}).values():
         if issubclass(type(value), WeaklinkFixture):
             clusters += value.clusters
-        elif issubclass(
-            type(value), module.BaseCluster
-        ):  # `isinstance` would evaluate lazy proxies.
+        elif issubclass(type(value), module.Cluster):  # `isinstance` would evaluate lazy proxies.
             clusters.append(value)
     return [cluster for cluster in dict.fromkeys(clusters) if not cluster.is_closed]
 
@@ -139,10 +130,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-    """Add the state of everything that a failed test has started to its exception."""
+    """Add the state of the clusters that a failed test has started to its exception."""
     if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
         for cluster in _open_clusters(item):
             cluster.annotate(call.excinfo.value)
-    fixture = getattr(item, "funcargs", {}).get("weaklink")
-    if call.excinfo is not None and isinstance(fixture, WeaklinkFixture):
-        fixture.annotate(call.excinfo.value)

@@ -1,4 +1,4 @@
-"""The methods of `weaklink.Cluster` that concern stubs and single requests."""
+"""The methods of a started cluster that concern stubs and single requests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from weaklink.apps.services.stubs.calls import StubCalls
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import FaultError, UserError, suggest_spelling
 from weaklink.harness.base.options import OptionErrors, convert_options
-from weaklink.harness.cluster.client import BaseCluster
+from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -24,8 +24,11 @@ STEP_NOT_REACHED_HINT = (
 )
 
 
-class Cluster(BaseCluster):
-    __doc__ = BaseCluster.__doc__  # Users know only this class.
+class ServiceCluster(Cluster):
+    """The `Cluster` that `weaklink.start` returns for programs and databases.
+
+    It can also read the calls of stubs, and inject faults into single requests.
+    """
 
     def stub(self, service: str) -> StubCalls:
         """Return a live view of the calls that a stub service receives.

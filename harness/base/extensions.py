@@ -1,12 +1,21 @@
-"""Let the optional packages of Weaklink add components to the harness.
+"""The seam between the harness and its optional packages, such as apps/.
 
-The harness imports no optional package. It declares an `ExtensionPoint` next to the interface that
-the components implement. A top-level package of `weaklink` contributes through its module
-`registrations`, which has one table for each extension point:
+The harness imports no optional package, and works without any. A top-level package of `weaklink`
+is optional if it has a module `registrations`. It reaches the harness in two ways.
+
+**It adds entries to tables.** The harness declares an `ExtensionPoint` next to the interface that
+the entries implement, and `registrations` has a dictionary with the same name:
 
     FAULTS = {"http": "weaklink.example.http_fault:http_fault"}
 
-That module contains only strings, so a component is imported only by the runs that use it.
+That module contains only strings, so an entry is imported only by the runs that use it. Read an
+`ExtensionPoint` as a dictionary of the built-in entries that are listed there. A package cannot
+replace any of them. Only a command can be wrapped, to give it more options (`EXTENDED_COMMANDS`).
+
+**It gives its own plans a kind.** An entry of `PLAN_SECTIONS` adds keys to plans, and may return a
+`PlanKind` (plan/kind.py) for a plan. That struct names the subclasses that build, check, report
+and fuzz this plan. Every other plan has the standard kind, and uses the harness's own classes.
+
 This is not a public plugin system. Users name their own components as "module:factory".
 """
 
@@ -67,8 +76,3 @@ class ExtensionPoint(LazyRegistry[T]):
                     )
                 import_paths[name] = import_path
         super().__init__(import_paths)
-
-
-def find_subclass(base: type[T]) -> type[T]:
-    """Return the subclass that the table `SUBCLASSES` has under a class's name, or else `base`."""
-    return ExtensionPoint[type[T]]("SUBCLASSES").get(base.__name__, base)

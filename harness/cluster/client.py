@@ -59,7 +59,7 @@ LIVE_UNTIL_TIMEOUT = 60 * SECOND
 STOP_TIMEOUT_S = 20.0  # After this, the server is killed, and its reaper kills the nodes.
 
 
-class BaseCluster(FaultInjector):
+class Cluster(FaultInjector):
     """A running system, live or simulated, into which a test can inject faults.
 
     `weaklink.start` creates it. Use it as a context manager, or call `close`. The context manager

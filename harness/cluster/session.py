@@ -15,7 +15,6 @@ from weaklink.harness.base.errors import (
     WeaklinkError,
     describe_exception,
 )
-from weaklink.harness.base.extensions import find_subclass
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cluster.protocol import (
     START_CALL_ID,
@@ -54,6 +53,7 @@ from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelE
 from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S
+from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner.building import components
 
@@ -108,7 +108,8 @@ def open_session(
     """Start a cluster, report that to the test with `send`, and stop the cluster on exit."""
     errors: list[ErrorInfo] = []
     with BlockingCluster(config, lambda _: None, errors.append) as cluster:
-        session = find_subclass(ClusterSession)(config, cluster, send, errors)
+        session_class = load_class(setup.plan.kind.cluster_session, ClusterSession)
+        session = session_class(config, cluster, send, errors)
         cluster.run_coroutine(session.announce_start(setup))
         yield session
 

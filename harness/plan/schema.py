@@ -39,6 +39,7 @@ from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.fuzz_options import MAX_NODES, NO_FUZZ_OPTIONS, FuzzOptions
+from weaklink.harness.plan.kind import STANDARD_KIND, PlanKind
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 from weaklink.harness.plan.yaml_source import FieldOverride, PlanNode
@@ -48,7 +49,6 @@ SERVICES = "services"  # The system of a plan with several kinds of processes.
 NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses directly.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
-STANDARD_KIND = "standard"  # See `Plan.kind`.
 
 LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
@@ -529,7 +529,7 @@ class PlanSection(Options):
 
     # What the keys mean. See the properties of `Plan`.
 
-    def find_kind(self, plan: Plan) -> str | None:
+    def find_kind(self, plan: Plan) -> PlanKind | None:
         """Return the plan's kind, unless this section has no effect on how it is run."""
         return None
 
@@ -651,8 +651,8 @@ class Plan(PlanDocument):
         return 5 * SECOND if self.recovery_time is None else self.recovery_time
 
     @property
-    def kind(self) -> str:
-        """The name under which the plan's builders are registered. The last section decides."""
+    def kind(self) -> PlanKind:
+        """The classes that build and report the plan's runs. The last section decides."""
         kinds = (section.find_kind(self) for section in reversed(self.sections))
         return next(filter(None, kinds), STANDARD_KIND)
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from weaklink.harness.base.extensions import ExtensionPoint
+from weaklink.harness.plan.kind import load_class
 
 if TYPE_CHECKING:
     from markupsafe import Markup
@@ -68,7 +69,6 @@ class ReportExtension:
         """Add to `additions`, and write any files that they refer to."""
 
 
-REPORT_EXTENSIONS = ExtensionPoint[type[ReportExtension]]("REPORT_EXTENSIONS")  # By `Plan.kind`.
 # By a field of failure.json, the function that renders its value as Markdown. The value may come
 # from a saved file, so the function escapes it, and may raise msgspec.ValidationError.
 FAILURE_SECTIONS: ExtensionPoint[Callable[[object], str]] = ExtensionPoint("FAILURE_SECTIONS")
@@ -76,4 +76,4 @@ FAILURE_SECTIONS: ExtensionPoint[Callable[[object], str]] = ExtensionPoint("FAIL
 
 def get_report_extension(plan: Plan) -> ReportExtension:
     """Return the extension for the runs of a plan."""
-    return REPORT_EXTENSIONS.get(plan.kind, ReportExtension)()
+    return load_class(plan.kind.report_extension, ReportExtension)()

@@ -24,7 +24,6 @@ from weaklink.harness.base.errors import (
     describe_exception,
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.log import redacting
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult
@@ -36,8 +35,9 @@ from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirecto
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
+from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import STANDARD_KIND, PinnedClients, Plan
+from weaklink.harness.plan.schema import PinnedClients, Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.libraries import prepare_dependencies
@@ -187,7 +187,7 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
 
     errors = ending.infrastructure_errors
     redacted = list(map(secrets.redact_op, events))
-    checker = SMOKE_CHECKERS[plan.kind](built, redacted)
+    checker = load_class(plan.kind.smoke_checker, SmokeChecker)(built, redacted)
     steps = checker.list_operations(is_complete=not errors)
     if not errors:
         steps = checker.check(steps)
@@ -290,7 +290,7 @@ def _find_performed_operations(events: Sequence[Op]) -> dict[str, SmokeStep]:
 
 
 class SmokeChecker:
-    """Checks the events of a smoke run. Other kinds of plan register subclasses."""
+    """Checks the events of a smoke run. A `PlanKind` may name a subclass."""
 
     def __init__(self, built: BuiltPlan, events: Sequence[Op]) -> None:
         self._built = built
@@ -328,11 +328,6 @@ class SmokeChecker:
         checkers = assembler.checker_builder(self._built, reports_state=False).build()
         selected = {name: checkers[name] for name in names if name in checkers}
         return CheckSuite(selected, history).results
-
-
-SMOKE_CHECKERS = ExtensionPoint[type[SmokeChecker]](
-    "SMOKE_CHECKERS", {STANDARD_KIND: f"{__name__}:SmokeChecker"}
-)
 
 
 def _list_gaps(plan: Plan, gaps: Iterable[Gap]) -> Iterator[SmokeStep]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.plan.kind import PlanKind, load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory
@@ -30,9 +30,6 @@ class FuzzSupport:
         return False
 
 
-FUZZ_SUPPORT = ExtensionPoint[type[FuzzSupport]]("FUZZ_SUPPORT")
-
-
-def get_fuzz_support(kind: str) -> FuzzSupport:
-    """Return the support for the plans with this `Plan.kind`."""
-    return FUZZ_SUPPORT.get(kind, FuzzSupport)()
+def get_fuzz_support(kind: PlanKind) -> FuzzSupport:
+    """Return the support for the plans of one kind."""
+    return load_class(kind.fuzz_support, FuzzSupport)()

@@ -47,7 +47,7 @@ _HOMES = {
     "harness.base.errors": "FaultError InfrastructureError InvariantViolationError",
     "harness.base.options": "Duration OptionError Options",
     "harness.client.coroutine": "CoroutineClient SendAndWait Sleep",
-    "harness.cluster.public": "Cluster",
+    "harness.cluster.client": "Cluster",
     "harness.contracts.checker": "CheckResult Verdict",
     "harness.contracts.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"

@@ -1,6 +1,6 @@
 # The public API, for type checkers and editors. They cannot follow the lazy imports of __init__.py,
-# or discover the names that an optional package registers. `Cluster` and `start` are declared with
-# those, because that package extends the class.
+# or discover the names that an optional package registers. `start` is declared with those, because
+# it may return that package's subclass of `Cluster`.
 
 from weaklink.apps.public_names import *  # noqa: F403
 from weaklink.checker.api import check as check
@@ -72,6 +72,7 @@ from weaklink.harness.client.coroutine import (
     SendAndWait as SendAndWait,
     Sleep as Sleep,
 )
+from weaklink.harness.cluster.client import Cluster as Cluster
 from weaklink.harness.contracts.checker import CheckResult as CheckResult, Verdict as Verdict
 from weaklink.harness.contracts.external_system import (
     ClientLibrary as ClientLibrary,

@@ -20,6 +20,5 @@ def test_stubs_export_each_public_name_from_its_module() -> None:
                 if alias.asname:
                     exported[alias.asname] = f"{statement.module}:{alias.name}"
     import_paths = weaklink._load_public_names().import_paths
-    for name in ("Cluster", "start"):  # Their types are those of an optional package.
-        exported[name] = import_paths[name]
+    exported["start"] = import_paths["start"]  # An optional package declares its return type.
     assert exported == import_paths

@@ -7,7 +7,6 @@ from functools import partial
 
 from weaklink import systems
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -15,7 +14,8 @@ from weaklink.harness.generator import Generator
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import parse_triggers
-from weaklink.harness.plan.schema import STANDARD_KIND, Plan
+from weaklink.harness.plan.kind import load_class
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.checkers import CheckerBuilder
 from weaklink.harness.runner.building.generators import GeneratorBuilder
@@ -25,7 +25,7 @@ from weaklink.nemesis.package import compose_packages
 
 
 class RunAssembler:
-    """Supplies the parts that `assemble_test` combines. Other kinds of plan register subclasses."""
+    """Supplies the parts that `assemble_test` combines. A `PlanKind` may name a subclass."""
 
     generator_builder: type[GeneratorBuilder] = GeneratorBuilder
     checker_builder: type[CheckerBuilder] = CheckerBuilder
@@ -99,11 +99,6 @@ class RunAssembler:
         return self._plan.hosts == "namespaces" or (self._plan.hosts == "local" and not is_bundled)
 
 
-RUN_ASSEMBLERS = ExtensionPoint[type[RunAssembler]](
-    "RUN_ASSEMBLERS", {STANDARD_KIND: f"{__name__}:RunAssembler"}
-)
-
-
 def create_assembler(plan: Plan) -> RunAssembler:
-    """Return the assembler that is registered for the plan's kind."""
-    return RUN_ASSEMBLERS[plan.kind](plan)
+    """Return the assembler for the plan's kind."""
+    return load_class(plan.kind.run_assembler, RunAssembler)(plan)

@@ -28,7 +28,7 @@ from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.declared_faults import add_plan_faults
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import effective_system, path_in_plan
-from weaklink.harness.runner.building.workload_builder import WORKLOAD_BUILDERS, try_build
+from weaklink.harness.runner.building.workload_builder import create_workload_builder, try_build
 
 _SystemBuilder = Callable[[SystemSpec], System]
 
@@ -83,7 +83,7 @@ class ResolvedPlan:
         self.valid_system: System | None = None
         self.valid_workload: Workload | None = None
         self.nodes: tuple[NodeId, ...] = ()
-        self.workload_builder = WORKLOAD_BUILDERS[plan.kind](
+        self.workload_builder = create_workload_builder(
             plan, imports_plugins=imports_plugins, history=history
         )
         self._resolve_variant = partial(

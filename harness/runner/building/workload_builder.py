@@ -7,7 +7,6 @@ from typing import Any, NamedTuple, TypeVar
 
 from weaklink import systems, workloads
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.options import OptionError, OptionErrors, OptionPath
 from weaklink.harness.client.read_ops import READ_OPS
 from weaklink.harness.contracts.driver import SystemSpec
@@ -15,7 +14,8 @@ from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import STANDARD_KIND, Plan
+from weaklink.harness.plan.kind import load_class
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.system_config import effective_traits
 
@@ -33,7 +33,7 @@ class DeclaredCheck(NamedTuple):
 class WorkloadBuilder:
     """Builds a workload whose operations the system's own clients perform.
 
-    A kind of plan that has its own clients or checks registers a subclass.
+    A `PlanKind` that has its own clients or checks names a subclass.
 
     Args:
         plan: The plan.
@@ -87,14 +87,17 @@ class WorkloadBuilder:
         return ()
 
 
-WORKLOAD_BUILDERS = ExtensionPoint[type[WorkloadBuilder]](
-    "WORKLOAD_BUILDERS", {STANDARD_KIND: f"{__name__}:WorkloadBuilder"}
-)
+def create_workload_builder(
+    plan: Plan, *, imports_plugins: bool = True, history: History | None = None
+) -> WorkloadBuilder:
+    """Return the builder for the plan's kind. The arguments are those of `WorkloadBuilder`."""
+    builder_class = load_class(plan.kind.workload_builder, WorkloadBuilder)
+    return builder_class(plan, imports_plugins=imports_plugins, history=history)
 
 
 def build_plan_system(plan: Plan) -> System:
     """Construct only the system of a plan, or raise OptionErrors."""
-    return WORKLOAD_BUILDERS[plan.kind](plan).build_system(components.system_spec(plan))
+    return create_workload_builder(plan).build_system(components.system_spec(plan))
 
 
 def build_plan_workload(plan: Plan) -> Workload:
@@ -105,7 +108,7 @@ def build_plan_workload(plan: Plan) -> Workload:
     else:
         nodes = node_names(plan.nodes, first=traits.first_node_number)
     errors: list[OptionError] = []
-    workload = WORKLOAD_BUILDERS[plan.kind](plan).build_workload(nodes, errors)
+    workload = create_workload_builder(plan).build_workload(nodes, errors)
     if workload is None:
         raise OptionErrors(errors)
     return workload

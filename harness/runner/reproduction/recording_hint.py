@@ -6,7 +6,8 @@ from pathlib import Path
 
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.plan.schema import STANDARD_KIND, Plan
+from weaklink.harness.plan.kind import STANDARD_KIND
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.reported_run import RecordingHint
 from weaklink.harness.runner.reproduction.repro_command import (
     format_replay_command,

@@ -24,13 +24,8 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids, is_import_path
-from weaklink.harness.plan.schema import (
-    DEFAULT_RATE,
-    NO_THRESHOLDS,
-    STANDARD_KIND,
-    ComponentSpec,
-    Plan,
-)
+from weaklink.harness.plan.kind import STANDARD_KIND
+from weaklink.harness.plan.schema import DEFAULT_RATE, NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import flatten_options

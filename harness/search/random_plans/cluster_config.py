@@ -13,9 +13,9 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import (
     DEFAULT_RATE,
-    STANDARD_KIND,
     UNLIMITED_RATE,
     ComponentSpec,
     PinnedClients,

@@ -17,13 +17,13 @@ from tests.integration.cluster.test_cluster_conformance import (
     http,
 )
 from tests.support.cluster_plans import two_tier_plan
-from weaklink import Cluster, FaultError
+from weaklink import FaultError, ServiceCluster
 from weaklink.apps.simulation.api import Simulation
 from weaklink.harness.base.errors import UserError
 
 
 @pytest.fixture(scope="module", params=[pytest.param("live", marks=pytest.mark.live), "sim"])
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[ServiceCluster]:
     plan = two_tier_plan(api_replicas=2)
     services = plan["system"]["services"]
     services["api"]["environment"] = {"PAYMENTS": "{payments}"}
@@ -33,7 +33,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield cluster
 
 
-def test_http_fault_affects_only_matching_requests(cluster: Cluster) -> None:
+def test_http_fault_affects_only_matching_requests(cluster: ServiceCluster) -> None:
     with cluster.http_fault("api1", "db", status=429) as fault:
         assert get_status(cluster, "api1", PATIENT) == 502
         assert get_status(cluster, "api2", PATIENT) == 200
@@ -47,7 +47,7 @@ def test_http_fault_affects_only_matching_requests(cluster: Cluster) -> None:
         cluster.http_fault("db", status=200)
 
 
-def test_stub_records_calls_from_the_test_and_from_services(cluster: Cluster) -> None:
+def test_stub_records_calls_from_the_test_and_from_services(cluster: ServiceCluster) -> None:
     before = len(cluster.stub("payments").calls)
     started = cluster.now
     url = cluster.url("payments") + "/charges"
@@ -73,7 +73,7 @@ def test_stub_records_calls_from_the_test_and_from_services(cluster: Cluster) ->
     ids=["status", "reset", "lose-reply", "delay"],
 )
 def test_http_fault_on_the_link_to_a_stub(
-    cluster: Cluster, options: dict[str, Any], status: int, reaches_stub: bool
+    cluster: ServiceCluster, options: dict[str, Any], status: int, reaches_stub: bool
 ) -> None:
     key = options["effect"]
     with cluster.http_fault("api", "payments", method="POST", **options) as fault:
@@ -84,14 +84,14 @@ def test_http_fault_on_the_link_to_a_stub(
     assert [call.is_applied for call in calls] == ([True, False] if reaches_stub else [True])
 
 
-def test_saved_stub_shows_later_calls(cluster: Cluster) -> None:
+def test_saved_stub_shows_later_calls(cluster: ServiceCluster) -> None:
     payments = cluster.stub("payments")
     before = payments.applied
     http.get(cluster.url("api") + "/charge/later")
     assert [call.idempotency_key for call in payments.applied[len(before) :]] == ["later"]
 
 
-def test_stub_keeps_its_calls_through_an_outage(cluster: Cluster) -> None:
+def test_stub_keeps_its_calls_through_an_outage(cluster: ServiceCluster) -> None:
     charge = http.get(cluster.url("api") + "/charge/outage").text
     before = cluster.stub("payments").calls
     with cluster.kill("payments"):
@@ -102,11 +102,13 @@ def test_stub_keeps_its_calls_through_an_outage(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("name", ["kill", "pause", "partition", "delay", "heal", "run"])
 def test_simulation_has_the_same_methods(name: str) -> None:
-    parameters = (inspect.signature(getattr(cls, name)).parameters for cls in (Cluster, Simulation))
+    parameters = (
+        inspect.signature(getattr(cls, name)).parameters for cls in (ServiceCluster, Simulation)
+    )
     assert list(next(parameters)) == list(next(parameters))
 
 
-def test_stub_is_listed_as_a_service(cluster: Cluster) -> None:
+def test_stub_is_listed_as_a_service(cluster: ServiceCluster) -> None:
     assert cluster.services == {"db": ("db1",), "api": ("api1", "api2"), "payments": ("payments1",)}
 
 

@@ -25,7 +25,7 @@ from tests.integration.cluster.test_cluster_lifecycle import (
 from tests.support.cluster_plans import bundled_zookeeper_plan, two_tier_plan
 from tests.support.live.leaked_processes import find_processes
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import FaultError, UserError
+from weaklink.harness.base.errors import FaultError
 
 pytestmark = pytest.mark.live
 
@@ -86,7 +86,4 @@ def test_database_url_has_working_credentials() -> None:
 
 def test_bundled_system_has_no_http_faults_or_stubs() -> None:
     with weaklink.start(bundled_zookeeper_plan()) as cluster:
-        with pytest.raises(FaultError):
-            cluster.http_fault("n1")
-        with pytest.raises(UserError):
-            cluster.stub("n1")
+        assert type(cluster) is weaklink.Cluster

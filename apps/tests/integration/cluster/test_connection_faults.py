@@ -13,20 +13,20 @@ from tests.integration.cluster.test_connection_faults import (
     check_reset_needs_connection,
     connect,
 )
-from weaklink import Cluster
+from weaklink import ServiceCluster
 
 
 @pytest.fixture(params=[pytest.param("live", marks=pytest.mark.live), "sim"])
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[ServiceCluster]:
     with weaklink.start(PLAN, f"driver={request.param}") as cluster:
         yield cluster
 
 
-def wait_for_line(cluster: Cluster, line: str, *services: str) -> None:
+def wait_for_line(cluster: ServiceCluster, line: str, *services: str) -> None:
     cluster.run(until=lambda: all(line in cluster.logs(service) for service in services))
 
 
-def test_only_tcp_timers_detect_a_silent_connection(cluster: Cluster) -> None:
+def test_only_tcp_timers_detect_a_silent_connection(cluster: ServiceCluster) -> None:
     connect(cluster, "idle")
     for number in (1, 2, 3):
         cluster.step_fault("app", "db", "GET /wait", effect="silence", occurrence=number)
@@ -43,7 +43,7 @@ def test_only_tcp_timers_detect_a_silent_connection(cluster: Cluster) -> None:
     assert "plain" not in cluster.logs("app")
 
 
-def test_outage_resets_all_connections_and_refuses_new_ones(cluster: Cluster) -> None:
+def test_outage_resets_all_connections_and_refuses_new_ones(cluster: ServiceCluster) -> None:
     connect(cluster, "idle")
     with cluster.step_fault("app", "db", "GET /wait", effect="outage") as fault:
         connect(cluster, "first")
@@ -78,5 +78,5 @@ def test_locks_of_a_silent_transaction_are_held_until_the_fault_ends() -> None:
 
 
 @pytest.mark.parametrize("cluster", ["sim"], indirect=True)
-def test_reset_needs_an_open_connection(cluster: Cluster) -> None:
+def test_reset_needs_an_open_connection(cluster: ServiceCluster) -> None:
     check_reset_needs_connection(cluster)

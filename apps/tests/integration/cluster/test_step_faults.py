@@ -11,7 +11,7 @@ import yaml
 
 import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink import Cluster
+from weaklink import ServiceCluster
 
 API = [sys.executable, str(Path(__file__).with_name("forking_api.py")), "{client}", "{pay}"]
 PLAN = {"system": {"services": {"pay": {"stub": {"POST /charges": {}}}, "api": {"command": API}}}}
@@ -19,12 +19,12 @@ DRIVERS = [pytest.param("live", marks=pytest.mark.live), "sim"]
 
 
 @pytest.fixture(scope="module", params=DRIVERS)
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[ServiceCluster]:
     with weaklink.start(PLAN, f"driver={request.param}") as cluster:
         yield cluster
 
 
-def post(cluster: Cluster, path: str) -> str:
+def post(cluster: ServiceCluster, path: str) -> str:
     try:
         return httpx.post(cluster.url("api") + path, timeout=60, trust_env=False).text
     except httpx.TransportError:
@@ -45,7 +45,12 @@ def post(cluster: Cluster, path: str) -> str:
     ],
 )
 def test_effect_is_what_the_program_observes(
-    cluster: Cluster, options: dict[str, Any], path: str, response: str, charges: int, restarts: int
+    cluster: ServiceCluster,
+    options: dict[str, Any],
+    path: str,
+    response: str,
+    charges: int,
+    restarts: int,
 ) -> None:
     starts = cluster.logs("api").count("started")
     calls = len(cluster.stub("pay").calls)
@@ -57,7 +62,7 @@ def test_effect_is_what_the_program_observes(
     assert post(cluster, path) == "0"
 
 
-def test_fault_that_cannot_happen_is_an_error(cluster: Cluster) -> None:
+def test_fault_that_cannot_happen_is_an_error(cluster: ServiceCluster) -> None:
     fault = cluster.step_fault("api", "pay", "POST /refunds", effect="crash-before")
     with pytest.raises(weaklink.FaultError, match="not reached"), fault:
         assert post(cluster, "/inline") == "0"

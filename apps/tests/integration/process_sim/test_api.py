@@ -137,12 +137,13 @@ def test_breakpoint_without_terminal_prints_notice_and_continues() -> None:
 
 FAILING_TEST_SOURCE = """
 import sys
+import weaklink
 
-def test_store(weaklink):
-    world = weaklink.simulation(seed=7)
-    program = world.start([sys.executable, "-c", "import os; print('half'); input()"], host="a")
-    world.run("1s")
-    assert program.exit_code == 0
+def test_store():
+    with weaklink.simulation(seed=7) as world:
+        program = world.start([sys.executable, "-c", "import os; print('half'); input()"], host="a")
+        world.run("1s")
+        assert program.exit_code == 0
 """
 
 
