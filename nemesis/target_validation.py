@@ -126,10 +126,10 @@ def _check_kind(name: TargetName, kinds: Collection[NameKind]) -> Iterator[Optio
     hint = suggest_spelling(name.word, keywords)
     if CLIENTS not in keywords and find_suggestion(name.word, [CLIENTS]):
         hint = (
-            "a target is a node, not a client. The workloads `lock`, `election` and `barrier` "
-            "crash or pause their own clients: write `workload: {name: lock, "
-            "crash_probability: 0.1}`, or set `pause_probability`. To cut clients off, "
-            "partition `links: [[clients, n1]]`"
+            "a target is a node, not a client. The workloads `zookeeper-lock`, "
+            "`zookeeper-election` and `zookeeper-barrier` crash or pause their own clients: write "
+            "`workload: {name: zookeeper-lock, crash_probability: 0.1}`, or set "
+            "`pause_probability`. To cut clients off, partition `links: [[clients, n1]]`"
         )
     yield OptionError(name.path, f"unknown target {name.word!r}: {hint}", OptionCode.UNKNOWN_NAME)
 

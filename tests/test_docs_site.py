@@ -79,10 +79,9 @@ def test_cli_reference_has_the_global_options_of_the_installed_command() -> None
 
 def test_plan_reference_has_every_component() -> None:
     sections = split_sections(plan_reference.format_plan_reference(), 2)
-    tables = [workloads.REGISTRY, *workloads.WORKLOADS_BY_SYSTEM.values()]
     expected = {
         "Systems": {*systems.REGISTRY, *systems.EXTERNAL_SYSTEMS},
-        "Workloads": {name for table in tables for name in table},
+        "Workloads": set(workloads.REGISTRY),
         "Faults": set(nemesis.REGISTRY),
     }
     for title, names in expected.items():

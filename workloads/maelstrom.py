@@ -39,6 +39,7 @@ from weaklink.harness.contracts.stdio_node import Topology
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
+from weaklink.workloads import MAELSTROM_PREFIX
 from weaklink.workloads.kafka import send_and_poll
 from weaklink.workloads.keys import (
     REGISTER_WRITES_PER_KEY,
@@ -52,6 +53,7 @@ from weaklink.workloads.register import (
     RegisterOpGenerator as Registers,
     RegisterOpMix,
     read_key,
+    replace_null_cas_with_write,
 )
 from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels, TxnOpGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
@@ -270,7 +272,7 @@ def _build_workload(
     op_names: Collection[str],
     **overrides: Any,
 ) -> Workload:
-    """Build the Maelstrom workload `name` from its operation `generator` and main `checker`.
+    """Build the workload that Maelstrom calls `name`, from its `generator` and main `checker`.
 
     Checks of response format and, if `options` asks for it, availability are added. `op_names` are
     the names of the workload's operations. `overrides` replace default fields of the `Workload`.
@@ -281,7 +283,7 @@ def _build_workload(
         checkers[OkFractionChecker.name] = OkFractionChecker(min_ok_fraction)
     return Workload(
         **{
-            "name": name,
+            "name": MAELSTROM_PREFIX + name,
             "required_operations": frozenset({"rpc"}),
             "generator": generator,
             "final_generator": None,
@@ -339,10 +341,8 @@ def build_lin_kv_workload(
     registers = Registers(pool, RegisterOpMix(0.5, 0.25), rng)
 
     def next_op(ctx: gen.Context) -> Op:
-        op = registers(ctx)
-        if op.f == "cas" and op.value[0] is None:  # Programs need not support comparing with null.
-            return invoke("write", op.value[1], key=op.key)
-        return op
+        # Programs need not support comparing with null.
+        return replace_null_cas_with_write(registers(ctx))
 
     return _build_workload(
         "lin-kv",

@@ -1,4 +1,7 @@
-"""Jepsen's queue workloads. Each queue is emulated as a list that logs its puts and takes."""
+"""The workloads `queue`, `total-queue` and `unordered-queue`. The last two are Jepsen's.
+
+On a system without queues, each queue is emulated as a list that logs its puts and takes.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,9 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from random import Random
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.workloads.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.harness import generator as gen
@@ -21,8 +27,9 @@ from weaklink.harness.contracts.service_check import (
     ServiceSteps,
 )
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
 from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
@@ -165,3 +172,97 @@ build_total_queue_workload = _make_queue_factory(
 build_unordered_queue_workload = _make_queue_factory(
     "unordered-queue", UnorderedQueueChecker(), drain_at_end=False
 )
+
+
+class DrainQueuesGenerator(Struct, frozen=True):
+    """A generator that dequeues from each queue in turn until it is empty.
+
+    Attributes:
+        keys: The queues that remain. The first is being drained.
+        pending: The generator that retries the current dequeue.
+        repeats_left: How many more duplicate values to accept before giving up on this queue.
+        seen_values: The values dequeued from this queue so far, as strings.
+    """
+
+    keys: tuple[Any, ...]
+    pending: gen.Generator | None = None
+    repeats_left: int = 100
+    seen_values: frozenset[str] = frozenset()
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the next dequeue, retrying it until it gets a response."""
+        if not self.keys:
+            return None
+        dequeue = self.pending or retry_final_reads([invoke("dequeue", key=self.keys[0])])
+        step = dequeue.op(ctx)
+        if step is None:  # All attempts failed, so skip this queue.
+            return DrainQueuesGenerator(self.keys[1:]).op(ctx)
+        return step[0], replace(self, pending=step[1])
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Move on to the next queue once the current one is empty."""
+        if self.pending is None or not event.is_client:
+            return self
+        if event.type == OK and event.value is not None:
+            value = str(event.value)
+            repeats_left = self.repeats_left
+            if value in self.seen_values:
+                repeats_left -= 1
+            if repeats_left:
+                return DrainQueuesGenerator(
+                    self.keys, None, repeats_left, self.seen_values | {value}
+                )
+        if event.type == OK or (event.type == FAIL and event.code == "empty"):
+            return DrainQueuesGenerator(self.keys[1:])
+        return replace(self, pending=self.pending.update(ctx, event))
+
+
+class OnServedClient(Struct, frozen=True):
+    """Runs a generator on one client thread, and moves to the next whenever a request fails.
+
+    The first client's node may be a follower that refuses these requests.
+    """
+
+    inner: gen.Generator
+    thread: int = 0
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the wrapped generator's next op on the current thread."""
+        step = self.inner.op(ctx.restrict(thread_mask([self.thread])))
+        return None if step is None else (step[0], replace(self, inner=step[1]))
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Pass on a history event, and change the thread if it is a failed request."""
+        thread = self.thread
+        if event.is_client and event.type in (FAIL, INFO) and event.code != "empty":
+            thread = (thread + 1) % (len(ctx.processes) - 1)
+        return OnServedClient(self.inner.update(ctx, event), thread)
+
+
+class DrainedQueueOptions(QueueOptions):
+    """Enqueue and dequeue unique values, and check that none is lost.
+
+    Attributes:
+        duplicates: Allow a value to be dequeued twice, as at-least-once queues do.
+    """
+
+    keys: Count = 1
+    duplicates: bool = True
+
+
+def build_queue_workload(
+    options: DrainedQueueOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """Build the `queue` workload. Unlike `total-queue`, it drains the queues with `dequeue`."""
+    base = build_total_queue_workload(options, nodes=nodes, rng=rng)
+    return replace(
+        base,
+        name="queue",
+        final_generator=OnServedClient(DrainQueuesGenerator(tuple(numbered_keys(options.keys)))),
+        checkers={"queue": TotalQueueChecker(duplicates=options.duplicates)},
+        native_operations=frozenset({"enqueue", "dequeue"}),
+    )

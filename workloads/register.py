@@ -272,11 +272,32 @@ def build_register_workload(
     return _build_workload("register", nodes, rng, options, cas_ratio=0.0)
 
 
+class CasRegisterOptions(RegisterOptions):
+    """Read, write and compare-and-set independent registers, and check linearizability.
+
+    Attributes:
+        cas_missing_keys: Create keys with a compare-and-set that expects null. With `false`, a
+            write takes its place. A plan that defines a program's `cas` must set this option.
+    """
+
+    cas_missing_keys: bool = True
+
+
 def build_cas_register_workload(
-    options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
+    options: CasRegisterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a register workload in which half of the updates are compare-and-sets."""
-    return _build_workload("cas-register", nodes, rng, options, cas_ratio=0.5)
+    workload = _build_workload("cas-register", nodes, rng, options, cas_ratio=0.5)
+    if options.cas_missing_keys:
+        return workload
+    return replace(workload, generator=gen.map(replace_null_cas_with_write, workload.generator))
+
+
+def replace_null_cas_with_write(op: Op) -> Op:
+    """Turn a compare-and-set that expects None into a plain write; keep other operations."""
+    if op.f != "cas" or op.value[0] is not None:
+        return op
+    return replace(op, f="write", value=op.value[1])
 
 
 def _build_workload(

@@ -76,7 +76,11 @@ class BankOptions(WorkloadOptions):
 
 
 def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build the `bank` workload. Accounts start empty, and may be overdrawn."""
+    """Build the `bank` workload. Accounts may be overdrawn.
+
+    The total must keep its initial value. Emulated accounts start empty. A system's own accounts
+    may have initial balances, which the first read reveals.
+    """
     accounts = list(range(options.accounts))
     read_ratio = options.read_ratio
     max_transfer = options.max_transfer
@@ -109,9 +113,11 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
         generator=gen.to_generator(next_op),
         supports_pinned_clients=True,
         final_generator=retry_final_reads([invoke("read", node=node) for node in nodes]),
-        checkers={"bank": BankChecker(0, accounts, negative=True)},
+        checkers={"bank": BankChecker(accounts=(), negative=True)},
+        emulation_checkers={"bank": BankChecker(0, accounts, negative=True)},
         wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),
         workload_operations=frozenset({"transfer", "read"}),
+        native_operations=frozenset({"transfer", "read"}),
         service_sequence=ServiceSequence(check_service, lambda: accounts),
     )
 

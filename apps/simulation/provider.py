@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from queue import SimpleQueue
 
-from weaklink import nemesis
+from weaklink import nemesis, workloads
 from weaklink.apps.plan_sections import get_session, has_python_code
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import OptionCode, OptionError
@@ -20,9 +20,7 @@ from weaklink.harness.contracts.driver import Driver, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.components import workload_factories
 from weaklink.harness.runner.building.driver_providers import DriverProvider
-from weaklink.harness.runner.building.system_config import effective_name
 
 # The simulated controller preloads these for a plan with Python code.
 PYTHON_WORKLOAD_MODULES = (
@@ -73,7 +71,7 @@ def _list_controller_modules(plan: Plan) -> list[str]:
     All faults are included, so that plans with different faults can share one fork server.
     """
     factories = list(nemesis.REGISTRY.import_paths.values())
-    workload_paths = workload_factories(effective_name(plan)).import_paths
+    workload_paths = workloads.REGISTRY.import_paths
     if plan.workload.name in workload_paths:
         factories.append(workload_paths[plan.workload.name])
     modules = list(dict.fromkeys(factory.partition(":")[0] for factory in factories))

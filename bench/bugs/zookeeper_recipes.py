@@ -398,8 +398,8 @@ class ReversesMulti(ListAppendClient):
 
 # --- the variants
 
-LOCK_WORKLOADS = ("lock", "herd")
-COUNTER_WORKLOADS = ("counter", "counter-herd")
+LOCK_WORKLOADS = ("zookeeper-lock", "zookeeper-herd")
+COUNTER_WORKLOADS = ("zookeeper-counter", "zookeeper-counter-herd")
 
 
 def _patch_client(recipe: type, *workload_names: str) -> Callable[[Workload], Workload]:
@@ -433,12 +433,12 @@ def _disable_fencing(workload: Workload) -> Workload:
 
 def _ignore_expiry_and_fencing(workload: Workload) -> Workload:
     """Make leaders ignore both session expiry and fencing tokens."""
-    return _disable_fencing(_patch_client(LeadsAfterSessionExpiry, "election")(workload))
+    return _disable_fencing(_patch_client(LeadsAfterSessionExpiry, "zookeeper-election")(workload))
 
 
 def _disable_election_fencing(workload: Workload) -> Workload:
     """Disable fencing for an election whose leaders still step down on session expiry."""
-    return _disable_fencing(_patch_client(ElectionCandidate, "election")(workload))
+    return _disable_fencing(_patch_client(ElectionCandidate, "zookeeper-election")(workload))
 
 
 def _disable_ready_watch(workload: Workload) -> Workload:
@@ -509,14 +509,14 @@ VARIANTS: dict[str, SeededVariant] = {
     "leader-does-not-stop": _recipe_variant(
         "a leader continues in a new session, and only fencing stops its writes",
         SAFETY,
-        _patch_client(LeadsAfterSessionExpiry, "election"),
+        _patch_client(LeadsAfterSessionExpiry, "zookeeper-election"),
         "election",
         caught_by="leader",
     ),
     "leader-by-name": _recipe_variant(
         "candidates are ordered by name instead of by sequence number: two leaders",
         SAFETY,
-        _patch_client(ElectsByName, "election"),
+        _patch_client(ElectsByName, "zookeeper-election"),
         "election",
         caught_by="leader",
     ),
@@ -529,13 +529,13 @@ VARIANTS: dict[str, SeededVariant] = {
     "leader-other-names": _recipe_variant(
         "candidate names do not sort in sequence order",
         CORRECT,
-        _patch_client(RenamedCandidateNodes, "election"),
+        _patch_client(RenamedCandidateNodes, "zookeeper-election"),
         "election",
     ),
     "leader-sync-first": _recipe_variant(
         "clients sync before listing the candidates",
         CORRECT,
-        _patch_client(CandidateSyncsFirst, "election"),
+        _patch_client(CandidateSyncsFirst, "zookeeper-election"),
         "election",
     ),
     "lock-other-names": _recipe_variant(
@@ -588,119 +588,119 @@ VARIANTS: dict[str, SeededVariant] = {
     "ready-too-early": _recipe_variant(
         "`ready` is recreated before the parts are written, exposing a partial configuration",
         SAFETY,
-        _patch_client(ReadyTooEarly, "config"),
+        _patch_client(ReadyTooEarly, "zookeeper-config"),
         "config",
         caught_by="config",
     ),
     "config-one-by-one": _recipe_variant(
         "parts are written sequentially instead of pipelined",
         CORRECT,
-        _patch_client(WritesSequentially, "config"),
+        _patch_client(WritesSequentially, "zookeeper-config"),
         "config",
     ),
     "config-reads-together": _recipe_variant(
         "reads of the parts are pipelined instead of sequential",
         CORRECT,
-        _patch_client(PipelinesReads, "config"),
+        _patch_client(PipelinesReads, "zookeeper-config"),
         "config",
     ),
     "queue-blind-delete": _recipe_variant(
         "a client returns an item although its delete failed, so the item is dequeued twice",
         SAFETY,
-        _patch_client(BlindDelete, "queue"),
+        _patch_client(BlindDelete, "zookeeper-queue"),
         "queue",
         caught_by="queue",
     ),
     "queue-puts-again": _recipe_variant(
         "an indeterminate put is retried, so the item is enqueued twice",
         SAFETY,
-        _patch_client(RetriesUnknownPut, "queue"),
+        _patch_client(RetriesUnknownPut, "zookeeper-queue"),
         "queue",
         caught_by="queue",
     ),
     "queue-takes-any": _recipe_variant(
         "clients take any of the first three items, so items are dequeued out of order",
         SAFETY,
-        _patch_client(TakesOutOfOrder, "queue"),
+        _patch_client(TakesOutOfOrder, "zookeeper-queue"),
         "queue",
         caught_by="queue",
     ),
     "queue-next-in-list": _recipe_variant(
         "after losing a race, a client tries the next item without listing the queue again",
         CORRECT,
-        _patch_client(TriesNextItem, "queue"),
+        _patch_client(TriesNextItem, "zookeeper-queue"),
         "queue",
     ),
     "queue-sync-first": _recipe_variant(
         "clients sync before listing the queue, and do not watch it",
         CORRECT,
-        _patch_client(QueueSyncsFirst, "queue"),
+        _patch_client(QueueSyncsFirst, "zookeeper-queue"),
         "queue",
     ),
     "barrier-begins-alone": _recipe_variant(
         "a participant starts work without waiting for `ready`",
         SAFETY,
-        _patch_client(SkipsEntryWait, "barrier"),
+        _patch_client(SkipsEntryWait, "zookeeper-barrier"),
         "barrier",
         caught_by="barrier",
     ),
     "barrier-leaves-at-once": _recipe_variant(
         "a participant leaves without waiting until the others have finished",
         SAFETY,
-        _patch_client(SkipsExitWait, "barrier"),
+        _patch_client(SkipsExitWait, "zookeeper-barrier"),
         "barrier",
         caught_by="barrier",
     ),
     "barrier-waits-for-one": _recipe_variant(
         "a participant leaves as soon as one other participant has left",
         SAFETY,
-        _patch_client(WaitsForOne, "barrier"),
+        _patch_client(WaitsForOne, "zookeeper-barrier"),
         "barrier",
         caught_by="barrier",
     ),
     "barrier-counts-once": _recipe_variant(
         "participants count the others before registering, so simultaneous arrivals deadlock",
         LIVENESS,
-        _patch_client(CountsOnce, "barrier"),
+        _patch_client(CountsOnce, "zookeeper-barrier"),
         "barrier",
         caught_by="progress",
     ),
     "barrier-watches-all": _recipe_variant(
         "leaving participants watch all remaining participants instead of one",
         CORRECT,
-        _patch_client(WatchesAll, "barrier"),
+        _patch_client(WatchesAll, "zookeeper-barrier"),
         "barrier",
     ),
     "barrier-sync-first": _recipe_variant(
         "participants sync before checking whether all have arrived",
         CORRECT,
-        _patch_client(ParticipantSyncsFirst, "barrier"),
+        _patch_client(ParticipantSyncsFirst, "zookeeper-barrier"),
         "barrier",
     ),
     "append-reads-unchecked": _recipe_variant(
         "keys that a transaction only read are not validated at commit: write skew",
         SAFETY,
-        _patch_client(ReadsUnchecked, "list-append"),
+        _patch_client(ReadsUnchecked, "zookeeper-list-append"),
         "list-append",
         caught_by="transactions",
     ),
     "append-part-by-part": _recipe_variant(
         "a transaction's writes are committed one at a time, exposing partial transactions",
         SAFETY,
-        _patch_client(CommitsWritesSeparately, "list-append"),
+        _patch_client(CommitsWritesSeparately, "zookeeper-list-append"),
         "list-append",
         caught_by="transactions",
     ),
     "append-sync-first": _recipe_variant(
         "clients sync before reading a list",
         CORRECT,
-        _patch_client(ListsSyncFirst, "list-append"),
+        _patch_client(ListsSyncFirst, "zookeeper-list-append"),
         "list-append",
     ),
     "append-back-to-front": _recipe_variant(
         "the operations of each multi are sent in reverse order",
         CORRECT,
-        _patch_client(ReversesMulti, "list-append"),
+        _patch_client(ReversesMulti, "zookeeper-list-append"),
         "list-append",
     ),
 }

@@ -15,9 +15,7 @@ A *duration* is a number of seconds, or a string with units such as `500ms` or `
 value may contain a `${NAME}` variable. The Default column shows only defaults that are scalars."""
 _SECTION_INTRODUCTIONS = {
     "system": "A system is a name, or a mapping with the key `name` and the options below.",
-    "workload": "A workload is a name, or a mapping with the key `name` and the options below. "
-    "If a title names systems in parentheses, that section applies to those systems, and takes "
-    "precedence over another section with the same name.",
+    "workload": "A workload is a name, or a mapping with the key `name` and the options below.",
     "fault": "A fault is a name, or a mapping with the key `fault` and the options below.",
 }
 _TYPE_NAMES = {"array": "list", "object": "mapping"}
@@ -29,8 +27,6 @@ def format_plan_reference() -> str:
     """Return Markdown with a table for the plan and for each mapping that it can contain."""
     schema = plan_json_schema()
     definitions = schema["definitions"]
-    # The schema selects the type of `workload` by the system, outside `properties`.
-    schema["properties"]["workload"]["$ref"] = "workload"
     schema["required"] = schema["allOf"][0]["else"]["required"]  # Unless a matrix has them.
     blocks = [_INTRODUCTION, "## Top-level keys", _format_keys(schema)]
     for kind, introduction in _SECTION_INTRODUCTIONS.items():
@@ -47,20 +43,11 @@ def format_plan_reference() -> str:
 
 def _format_components(kind: str, definitions: dict[str, JsonSchema]) -> Iterator[str]:
     """Yield a section for each set of options, titled with the components that accept it."""
-    # Workloads have one selector for each group of systems, such as "workloads.program".
-    selectors = [name for name in definitions if name == kind or name.startswith(f"{kind}s.")]
     names: dict[str, list[str]] = defaultdict(list)
-    systems: dict[str, set[str]] = defaultdict(set)
-    for selector in selectors:
-        for name, struct in _find_cases(definitions[selector]):
-            if name not in names[struct]:
-                names[struct].append(name)
-            systems[struct].add(selector.partition(".")[2] or "default")
+    for name, struct in _find_cases(definitions[kind]):
+        names[struct].append(name)
     for struct in sorted(names, key=names.__getitem__):
-        title = ", ".join(f"`{name}`" for name in names[struct])
-        if "default" not in systems[struct]:
-            title += f" (for {' and '.join(sorted(systems[struct]))})"
-        yield f"### {title}"
+        yield "### " + ", ".join(f"`{name}`" for name in names[struct])
         yield from _format_struct(definitions[struct])
 
 

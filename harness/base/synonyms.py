@@ -131,7 +131,7 @@ SYNONYMS = (
     SynonymEntry("cas-register", "cas compare-and-set compare-and-swap lin-kv"),
     SynonymEntry("cas-register", "linearizable-register"),
     SynonymEntry("kv", "key-value kv-store map ycsb"),
-    SynonymEntry("append", "txn transactions elle txn-list-append"),
+    SynonymEntry("append", "txn transactions elle list-append txn-list-append"),
     SynonymEntry("list-append", "append txn transactions elle"),
     SynonymEntry("rw-register", "wr txn-rw-register"),
     SynonymEntry("bank", "transfer transfers accounts"),
@@ -139,7 +139,7 @@ SYNONYMS = (
     SynonymEntry("mutex", "lock"),
     SynonymEntry("queue", "fifo fifo-queue"),
     SynonymEntry("fifo-queue", "queue"),
-    SynonymEntry("election", "leader-election"),
+    SynonymEntry("zookeeper-election", "leader-election"),
     SynonymEntry("load", "throughput benchmark"),
     # Options of workloads.
     SynonymEntry("keys", "key_count num_keys record_count"),

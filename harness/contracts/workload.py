@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.options import Options
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.nemesis import ADD_NODE, TRANSFER
 from weaklink.harness.contracts.service_check import ServiceSequence
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.history import History
@@ -57,6 +58,8 @@ class Workload(Struct, frozen=True):
             `thresholds` apply. Empty means `required_operations`.
         native_operations: If the system supports all of these, it performs them directly, and
             `wrap_client` is not used.
+        emulation_checkers: Replace `checkers` on a system that needs `wrap_client`, if they can
+            then assume more about the initial state.
         roles: The node roles to which clients address their requests.
         keys: The number of keys in use.
         rate: The default number of operations per second, for plans that set no rate.
@@ -85,6 +88,7 @@ class Workload(Struct, frozen=True):
     wrap_client: Callable[[ClientStateMachine, NodeId, Random], ClientStateMachine] | None = None
     workload_operations: frozenset[str] = frozenset()
     native_operations: frozenset[str] = frozenset()
+    emulation_checkers: Mapping[str, Checker] = {}
     roles: frozenset[str] = frozenset()
     keys: int = 1
     rate: float = 0.0
@@ -109,11 +113,22 @@ class Workload(Struct, frozen=True):
 
         Returns:
             A copy without the emulation if the system implements all those operations. Otherwise
-                this workload, unchanged.
+                the workload with its emulation.
         """
-        if not self.native_operations or not self.native_operations <= supports:
-            return self
-        return replace(self, required_operations=self.native_operations, wrap_client=None)
+        if self.native_operations and self.native_operations <= _omit_homonyms(supports):
+            return replace(self, required_operations=self.native_operations, wrap_client=None)
+        if self.emulation_checkers:
+            return replace(self, checkers=self.emulation_checkers)
+        return self
+
+
+def _omit_homonyms(supports: frozenset[str]) -> frozenset[str]:
+    """Omit a system's `add` and `transfer`, unless they are those of a counter and a bank."""
+    if "elements" in supports:  # `add` inserts into a set.
+        supports -= {"add"}
+    if ADD_NODE in supports:  # `transfer` moves the leadership.
+        supports -= {TRANSFER}
+    return supports
 
 
 def numbered_keys(count: int) -> list[int]:

@@ -12,7 +12,6 @@ from weaklink.harness.contracts.guarantees import SettingRange
 from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.components import workload_factories
 from weaklink.harness.runner.building.plan_builder import PlanBuilder, is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import (
@@ -20,6 +19,7 @@ from weaklink.harness.runner.building.safe_settings import (
     find_safe_settings,
     make_setting_change,
 )
+from weaklink.harness.runner.building.workload_support import list_runnable_workloads
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.random_plans import is_paced_by_measurement
 from weaklink.harness.search.random_plans.cluster_config import (
@@ -145,7 +145,7 @@ def _describe_other_workloads(base: ResolvedPlan) -> Iterator[str]:
     promised = {guarantee.workload for guarantee in base.system.capabilities.guarantees}
     used_operations: set[str] = set()
     others = {}
-    for name in workload_factories(base.plan.system.name):
+    for name in list_runnable_workloads(base.system):
         variant = base.with_changes(workload=ComponentSpec(name))
         if not is_runnable(variant):
             continue

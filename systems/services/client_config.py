@@ -132,8 +132,17 @@ def make_client_factory(
     )
 
 
+def find_defined_operations(options: ClientOptions) -> frozenset[str]:
+    """Return the names of the operations that the plan's requests or client program implement."""
+    return frozenset(_get_requests(options) or options.operations)
+
+
 def find_keyless_operations(options: ClientOptions) -> frozenset[str]:
     """Return the names of the operations whose request templates have no `{key}` placeholder."""
-    statements = options.sql.statements if options.sql else {}
-    requests = options.http or options.redis or options.text or statements
+    requests = _get_requests(options)
     return frozenset(f for f in requests if not re.search(rb"\{key\b", json.encode(requests[f])))
+
+
+def _get_requests(options: ClientOptions) -> Mapping[str, object]:
+    statements = options.sql.statements if options.sql else {}
+    return options.http or options.redis or options.text or statements

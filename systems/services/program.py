@@ -82,7 +82,11 @@ from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.services import program_operations as operations
-from weaklink.systems.services.client_config import find_keyless_operations, make_client_factory
+from weaklink.systems.services.client_config import (
+    find_defined_operations,
+    find_keyless_operations,
+    make_client_factory,
+)
 from weaklink.systems.services.cluster_steps import ClusterStep
 from weaklink.systems.services.command_files import (
     list_named_files,
@@ -272,6 +276,7 @@ class ProgramSystem(ExternalSystem):
             library=library,
             read_operations=factory.read_operations if factory else frozenset(),
             keyless_operations=find_keyless_operations(client) if client else frozenset(),
+            user_defined_operations=find_defined_operations(client) if client else frozenset(),
             timeout=options.timeout,
             slow_start=bool(client and client.command),
         )

@@ -1,4 +1,4 @@
-"""The `barrier` workload: ZooKeeper's double barrier, entered and left together in rounds.
+"""The `zookeeper-barrier` workload: a double barrier, entered and left together in rounds.
 
 Each round is a znode `/barrier-<key>-<round>`. Participant i enters by creating the ephemeral child
 `p<i>`. A participant that sees all the others creates `ready`; the rest wait for it with a watched
@@ -290,7 +290,7 @@ def barrier(options: BarrierOptions, *, nodes: Sequence[NodeId], rng: Random) ->
     )
     rounds = BarrierRounds(size)
     return Workload(
-        name="barrier",
+        name="zookeeper-barrier",
         required_operations=REQUIRED_OPERATIONS,
         generator=BarrierGenerator(rounds),
         final_generator=BarrierGenerator(rounds, is_final=True),

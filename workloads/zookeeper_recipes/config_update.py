@@ -1,4 +1,4 @@
-"""The `config` workload: atomic updates of a multi-znode configuration with a `ready` znode.
+"""The `zookeeper-config` workload: atomic updates of several znodes, with a `ready` znode.
 
 The recipe is from the ZooKeeper paper (Hunt et al., 2010, section 2.3). The configuration of `key`
 is stored in `/config-<key>-a`, `-b` and so on, and `/ready-<key>` marks it as complete. The writer
@@ -307,7 +307,7 @@ def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> W
         yield ServiceStep(invoke("read", key=key), lambda parts: update.invoke.value in parts)
 
     return Workload(
-        name="config",
+        name="zookeeper-config",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.reserve(*writers, lambda ctx: rng.choice(reads)),
         final_generator=gen.phases(*final_updates, retry_final_reads(reads)),

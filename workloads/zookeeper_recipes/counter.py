@@ -1,4 +1,4 @@
-"""The `counter` and `counter-herd` workloads: a counter with optimistic concurrency control.
+"""The `zookeeper-counter` and `zookeeper-counter-herd` workloads: an optimistic counter.
 
 An increment reads the znode `/counter-<key>`, and writes the next value on the condition that the
 version is unchanged. On a conflict it starts over. No increment is therefore lost or applied twice,
@@ -196,7 +196,7 @@ def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Rand
         yield ServiceStep(invoke("read", key=key))
 
     return Workload(
-        name="counter",
+        name="zookeeper-counter",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.to_generator(next_op),
         final_generator=retry_final_reads([invoke("read", key=key) for key in keys]),
@@ -229,7 +229,7 @@ def counter_herd(options: CounterHerdOptions, *, nodes: Sequence[NodeId], rng: R
     )
     ops = [invoke(f, key=1) for f in ("increment", "requests")]
     return Workload(
-        name="counter-herd",
+        name="zookeeper-counter-herd",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.then(invoke("prepare", key=1), gen.each_thread(ops)),
         final_generator=retry_final_reads([invoke("read", key=1)]),

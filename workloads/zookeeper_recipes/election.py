@@ -1,4 +1,4 @@
-"""The `election` workload: clients elect a leader, which writes to a fenced register.
+"""The `zookeeper-election` workload: clients elect a leader, which writes to a fenced register.
 
 As in the scalable lock, each candidate creates an ephemeral sequential znode under
 `/election-<key>` and watches its predecessor. The first candidate is the leader, and the czxid of
@@ -113,7 +113,7 @@ def election(options: ElectionOptions, *, nodes: Sequence[NodeId], rng: Random) 
     session = serialize_duration(options.session)
     election_ops = ElectionOpGenerator(keys, ["write"] * options.writes, rng)
     return Workload(
-        name="election",
+        name="zookeeper-election",
         required_operations=REQUIRED_OPERATIONS,
         generator=FeedbackGenerator(election_ops, gen.to_generator(election_ops)),
         final_generator=final_lock_generator(election_ops, keys),

@@ -1,4 +1,4 @@
-"""The `list-append` workload: optimistic transactions over lists stored in znodes.
+"""The `zookeeper-list-append` workload: optimistic transactions over lists stored in znodes.
 
 A transaction reads the znode `/list-<key>` for each of its keys, and then sends one multi. The
 multi writes each modified list on the condition that its version is unchanged, and checks the
@@ -174,7 +174,7 @@ def list_append(options: ListAppendOptions, *, nodes: Sequence[NodeId], rng: Ran
     pool = KeyPool(pool_options, TRANSACTION_WRITES_PER_KEY, rng)
     txn_generator = TxnOpGenerator(pool, options.read_ratio, MAX_TXN_LENGTH, rng)
     return Workload(
-        name="list-append",
+        name="zookeeper-list-append",
         required_operations=REQUIRED_OPERATIONS,
         generator=txn_generator.make_transactions(),
         final_generator=txn_generator.make_final_reads(),

@@ -1,4 +1,4 @@
-"""The `lock` and `herd` workloads: clients acquire a lock, write under it, and release it.
+"""The `zookeeper-lock` and `zookeeper-herd` workloads: clients lock, write and unlock.
 
 Both locks are from the ZooKeeper paper (Hunt et al., 2010, section 2.4).
 
@@ -399,7 +399,7 @@ def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) ->
     if settings.parts > 1:
         checkers["atomicity"] = LockAtomicityChecker()
     return Workload(
-        name="lock",
+        name="zookeeper-lock",
         required_operations=REQUIRED_OPERATIONS,
         generator=FeedbackGenerator(lock_ops, gen.to_generator(lock_ops)),
         final_generator=final_lock_generator(lock_ops, keys, options.min_acquires),
@@ -467,7 +467,7 @@ def herd(options: HerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workl
     op_timeout = timeout + hold_time + HERD_TIMEOUT_MARGIN
     ops = [invoke(f, key=HERD_KEY) for f in ("acquire", "work", "release")]
     return Workload(
-        name="herd",
+        name="zookeeper-herd",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.then(invoke("prepare", key=HERD_KEY), gen.each_thread(ops)),
         final_generator=None,

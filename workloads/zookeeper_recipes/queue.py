@@ -1,4 +1,4 @@
-"""The ZooKeeper `queue` recipe: producers create sequential znodes, and consumers delete them.
+"""The `zookeeper-queue` recipe: producers create sequential znodes, and consumers delete them.
 
 The items of `key` are the znodes `/queue-<key>/item-0000000001` and so on. A put creates one, and
 its sequence number is its position. A take lists the items, reads the lowest and deletes it. The
@@ -264,7 +264,7 @@ def queue(options: QueueRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) 
 
     drain = QueueDrainGenerator(keys)
     return Workload(
-        name="queue",
+        name="zookeeper-queue",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.to_generator(next_op),
         final_generator=gen.on_threads([0], FeedbackGenerator(drain, gen.to_generator(drain))),

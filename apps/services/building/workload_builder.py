@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from weaklink import systems
 from weaklink.apps.plan_sections import (
     OPERATIONS,
     ApplicationSection,
@@ -13,6 +14,7 @@ from weaklink.apps.plan_sections import (
     has_command,
     has_custom_operations,
     has_python_code,
+    has_scenario,
     has_user_class,
 )
 from weaklink.apps.services.building.properties import build_properties, fill_in_periods
@@ -29,7 +31,7 @@ from weaklink.apps.services.workload.generator import build_sampled_workload
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, convert_options
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
@@ -71,8 +73,10 @@ class ApplicationWorkloadBuilder(WorkloadBuilder):
     def build_workload(self, nodes: Sequence[NodeId], errors: list[OptionError]) -> Workload | None:
         plan = self._plan
         has_services = effective_traits(plan).has_services
-        if not has_services and (has_user_class(plan) or has_command(plan)):
-            subject = "a command" if has_command(plan) else "a `User` class"
+        if not has_services and has_scenario(plan):
+            if plan.system.name not in systems.REGISTRY and not is_import_path(plan.system.name):
+                return None  # The name is unknown, which is reported when the system is built.
+            subject = "a `User` class" if has_user_class(plan) else f"`{plan.workload.name}`"
             message = f"{subject} needs a system that is a program, a database or services"
             errors.append(OptionError(("workload",), message, OptionCode.UNSUPPORTED))
             return None

@@ -62,7 +62,7 @@ class RunAssembler:
             trigger_filters=[
                 trigger for fault in built.faults for trigger in fault.trigger_filters
             ],
-            wrap_client=built.workload.for_system(system.supports).wrap_client,
+            wrap_client=built.workload.wrap_client,
             recovery_time=plan.final_read_delay,
             may_destroy_data=built.may_destroy_data,
         )

@@ -28,7 +28,7 @@ from weaklink.harness.base.options import (
     options_type,
     raise_errors,
 )
-from weaklink.harness.base.plugins import LazyRegistry, import_object
+from weaklink.harness.base.plugins import import_object
 from weaklink.harness.base.project_imports import resolve_module_name
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.checker import Checker
@@ -49,7 +49,7 @@ from weaklink.harness.runner.building.seeded_bugs import (
     select_bug,
     system_bugs,
 )
-from weaklink.harness.runner.building.system_config import effective_name, effective_system
+from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
 
 if TYPE_CHECKING:
@@ -305,24 +305,18 @@ def _merge_options(options: Mapping[str, Any], changes: Mapping[str, Any]) -> di
     return merged
 
 
-def workload_factories(system_name: str) -> LazyRegistry[Callable[..., Workload]]:
-    """Return the bundled workloads that are available for a system."""
-    from weaklink import workloads
-
-    return workloads.WORKLOADS_BY_SYSTEM.get(system_name, workloads.REGISTRY)
-
-
 def create_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
     """Construct the plan's workload, including the seeded bug that its `bug` option names.
 
     `nodes` are the nodes that clients send requests to.
     """
+    from weaklink.workloads import REGISTRY as WORKLOADS
+
     name = plan.workload.name
     options = plan.workload.options
-    factories = workload_factories(effective_name(plan))
-    if not is_import_path(name) and name not in factories:
-        raise _unknown_name_error("workload", name, factories)
-    factory = import_plugin(name) if is_import_path(name) else factories[name]
+    if not is_import_path(name) and name not in WORKLOADS:
+        raise _unknown_name_error("workload", name, WORKLOADS)
+    factory = import_plugin(name) if is_import_path(name) else WORKLOADS[name]
     arguments = _factory_arguments(factory, options, ("nodes", "rng"))
     with _factory_errors(name):
         workload = factory(nodes=nodes, rng=random_stream(plan.seed, "workload"), **arguments)

@@ -29,6 +29,7 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import check_fuzz_options
 from weaklink.harness.runner.building.system_config import locate_errors, log_rules
 from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, try_build
+from weaklink.harness.runner.building.workload_support import find_support_error
 from weaklink.nemesis.chains import find_chain_errors
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import find_representative_nodes
@@ -169,8 +170,7 @@ class PlanBuilder:
         plan = self.plan
         try_build(self._errors, ("system",), log_rules, plan)
         self._errors += self._resolved.errors
-        if self._workload:
-            self._errors += validation.check_workload(plan, self._workload, self.system)
+        self._check_workload()
         self._build_faults(self._resolved.unbound_system)
         workload_builder = self._resolved.workload_builder
         declared = workload_builder.build_checks(self._resolved.unbound_system, self._errors)
@@ -184,6 +184,16 @@ class PlanBuilder:
         self._errors += validation.check_checkers(
             plan, self._workload, self.system, declared, workload_builder.list_automatic_checks()
         )
+
+    def _check_workload(self) -> None:
+        """Record how the workload conflicts with the system or the plan."""
+        plan = self.plan
+        if self.system and (unsupported := find_support_error(plan, self._workload, self.system)):
+            # The workload's other errors would only distract from this one.
+            self._errors = [error for error in self._errors if error.path[:1] != ("workload",)]
+            self._errors.append(unsupported)
+        elif self._workload:
+            self._errors += validation.check_workload(plan, self._workload, self.system)
 
     def _build_faults(self, system: System | None) -> None:
         """Construct and validate the plan's faults. `system` is None if it could not be built."""

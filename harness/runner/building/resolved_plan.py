@@ -60,7 +60,7 @@ class ResolvedPlan:
     Attributes:
         errors: The problems, with paths in the effective system; see `path_in_plan`.
         valid_system: The system, or None if it is invalid or may not be imported.
-        valid_workload: The same for the workload.
+        valid_workload: The same for the workload, in its variant for the system.
         unbound_system: The system, even if the workload does not fit its services.
         spec: What `valid_system` was constructed from.
         nodes: The nodes that clients send requests to.
@@ -100,6 +100,8 @@ class ResolvedPlan:
         if self.unbound_system:
             self._check_overrides()
             self._apply_isolation_level()
+        if self.valid_system and self.valid_workload:
+            self.valid_workload = self.valid_workload.for_system(self.valid_system.supports)
         if self.valid_system and (plan.fuzz.tolerated_faults or plan.fuzz.excluded_faults):
             self.valid_system.capabilities = add_plan_faults(self.valid_system, plan.fuzz)
 

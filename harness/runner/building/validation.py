@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
-from weaklink.harness.base.suggestions import find_misspelling, find_suggestion
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsBackup
@@ -129,25 +129,21 @@ def _check_limits(plan: Plan, workload: Workload) -> Iterator[OptionError]:
 
 
 def _check_system_support(plan: Plan, workload: Workload, system: System) -> Iterator[OptionError]:
-    """Yield an error if the system lacks a role, an operation or keys that the workload needs."""
+    """Yield an error if the system lacks a role or keys that the workload needs."""
     if unknown_roles := workload.roles - system.roles:
         hint = suggest_spelling(min(unknown_roles), {*system.nodes, *system.roles})
         message = f"{plan.system.name!r} has no node or role {min(unknown_roles)!r}: {hint}"
         yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
 
-    missing = workload.for_system(system.supports).required_operations - system.supports
-    if missing and not plan.has_opaque_operations:
-        # An external system can implement the native operations instead of txn, so name those.
-        if workload.native_operations and isinstance(system, ExternalSystem):
-            missing = workload.native_operations - system.supports
-        supported = ", ".join(sorted(system.supports))
-        unsupported = ", ".join(sorted(missing))
-        supported = supported or "only custom operations"
-        message = f"{plan.system.name!r} does not support {unsupported}: it supports {supported}"
-        for f in sorted(missing):
-            if similar := find_misspelling(f, sorted(system.supports)):
-                message += f" (is {similar!r} meant to be {f!r}?)"
-        yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
+    if isinstance(system, ExternalSystem) and plan.workload.name == "cas-register":
+        is_undecided = "cas_missing_keys" not in plan.workload.options
+        if is_undecided and "cas" in system.client_settings.user_defined_operations:
+            message = (
+                "say whether the client's `cas` can create a key, when the old value is null. If "
+                "not, write `workload: {name: cas-register, cas_missing_keys: false}`, and "
+                "otherwise set that option to true"
+            )
+            yield OptionError(("workload",), message, OptionCode.MISSING_KEY)
 
     if isinstance(system, ExternalSystem) and (workload.keys > 1 or workload.replaces_keys):
         keyless = system.client_settings.keyless_operations

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeVar
 
-from weaklink import systems, workloads
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.options import OptionError, OptionErrors, OptionPath
 from weaklink.harness.client.read_ops import READ_OPS
@@ -59,8 +58,7 @@ class WorkloadBuilder:
     def build_workload(self, nodes: Sequence[NodeId], errors: list[OptionError]) -> Workload | None:
         """Return the workload, or None if it may not be imported or has added to `errors`."""
         plan = self._plan
-        is_forbidden = is_import_path(plan.workload.name) and not self._imports_plugins
-        if is_forbidden or _workload_awaits_system(plan):
+        if is_import_path(plan.workload.name) and not self._imports_plugins:
             return None
         return try_build(errors, ("workload",), components.create_workload, plan, nodes)
 
@@ -125,17 +123,3 @@ def try_build(
     except WeaklinkError as error:
         errors.append(OptionError(path, str(error)))
     return None
-
-
-def _workload_awaits_system(plan: Plan) -> bool:
-    """Return whether validation of the plan's workload must be skipped.
-
-    Some workloads are defined separately for each system. Such a workload cannot be looked up if
-    the plan names an unknown system, for example because of a typo.
-    """
-    system = plan.system.name
-    workload = plan.workload.name
-    if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
-        return False
-    is_specific = any(workload in factories for factories in workloads.WORKLOADS_BY_SYSTEM.values())
-    return is_specific and workload not in workloads.REGISTRY

@@ -13,10 +13,6 @@ def list_component_names() -> Iterable[tuple[str, list[str]]]:
     yield "systems", list(systems.REGISTRY)
     yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
     yield "workloads", list(workloads.REGISTRY)
-    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
-        general = workloads.REGISTRY.import_paths  # Looking up a workload would import it.
-        names = [name for name, path in factories.import_paths.items() if path != general.get(name)]
-        yield f"workloads of {system}", names
     yield "faults", list(nemesis.REGISTRY)
     yield "checkers", ["linearizable", *checker.REGISTRY]
     yield "models", list_model_names()

@@ -23,7 +23,7 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.reproduction.repro_command import executable_name
-from weaklink.workloads import WORKLOADS_BY_SYSTEM
+from weaklink.workloads import MAELSTROM_PREFIX, REGISTRY
 
 FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # The values of --nemesis.
     "partition": {
@@ -40,7 +40,6 @@ FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # The values of --nemesis
 }
 # The flag that sets a plan field, for those whose names differ.
 FLAG_BY_PLAN_FIELD = {
-    "workload.name": "workload",
     "workload.keys": "key-count",
     "workload.max_txn_length": "max-txn-length",
     "workload.max_writes_per_key": "max-writes-per-key",
@@ -140,8 +139,19 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
 
 def _workload_from_flags(flags: MaelstromFlags) -> ComponentSpec:
     """Return the plan's workload. Like Maelstrom, ignore the flags that it does not use."""
-    factory = WORKLOADS_BY_SYSTEM["maelstrom"].get(flags.workload)
-    options_class = options_type(factory) if factory else None
+    workload_name = MAELSTROM_PREFIX + flags.workload
+    if workload_name not in REGISTRY:
+        known_names = [
+            name.removeprefix(MAELSTROM_PREFIX)
+            for name in REGISTRY
+            if name.startswith(MAELSTROM_PREFIX)
+        ]
+        hint = suggest_spelling(flags.workload, known_names)
+        message = f"unknown workload {flags.workload!r}: {hint}"
+        location = SourceLocation("--workload")
+        raise PlanError([ValidationIssue(location, "", message, OptionCode.UNKNOWN_NAME)])
+
+    options_class = options_type(REGISTRY[workload_name])
     known_options = options_class.__struct_fields__ if options_class else ()
     values = {
         "keys": flags.key_count,
@@ -154,7 +164,7 @@ def _workload_from_flags(flags: MaelstromFlags) -> ComponentSpec:
     options = {
         name: value for name, value in values.items() if value is not None and name in known_options
     }
-    return ComponentSpec(flags.workload, options)
+    return ComponentSpec(workload_name, options)
 
 
 def _parse_float_or_keep(text: str | None) -> float | str | None:

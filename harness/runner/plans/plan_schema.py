@@ -16,7 +16,6 @@ from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.schema import (
-    SERVICES,
     LogRules,
     PlanDocument,
     list_default_sections,
@@ -64,7 +63,7 @@ def plan_json_schema() -> JsonSchema:
     # `Plan` holds these as plain data, so their types are not in its annotations.
     typed: dict[str, JsonSchema] = {
         "system": {"if": _SYSTEM_FILE, "else": _system_schema(builder)},
-        "workload": {},  # It depends on the system; see `_workload_schema`.
+        "workload": _workload_schema(builder),
         "nemesis": _one_or_many(fault),
         "checkers": _one_or_many(checker_name),
         "driver_options": builder.build(
@@ -92,12 +91,10 @@ def plan_json_schema() -> JsonSchema:
             root["properties"][key] = annotate({"if": {"type": "null"}, "else": schema}, keywords)
     # A matrix may supply the required keys.
     root["allOf"] = [{"if": {"required": ["matrix"]}, "else": {"required": root.pop("required")}}]
-    by_system = _workload_schema(builder)
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "Weaklink plan",
         **root,
-        **by_system,
         "definitions": dict(sorted(builder.definitions.items())),
     }
 
@@ -209,48 +206,7 @@ def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
 
 
 def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
-    """Return JSON Schema if/then rules that allow only the workloads of the plan's system."""
-    implied_systems = list_implied_systems()
-    implied_workloads = list_implied_workloads()
-
-    def available(name: str, factories: Mapping[str, Callable[..., Any]]) -> JsonSchema:
-        structs = {
-            workload: _require_options_type(factory) for workload, factory in factories.items()
-        }
-        schema = _component_schema(builder, "workload", structs, implied_workloads, {})
-        return {"properties": {"workload": builder.define(f"workloads.{name}", schema)}}
-
-    def named(name: JsonSchema, *keys: str) -> JsonSchema:
-        implied = [{**_has_key(key, {}), "not": {"required": ["name"]}} for key in keys]
-        return {"anyOf": [name, _has_key("name", name), *implied]}
-
-    def system_is(name: str) -> JsonSchema:
-        keys = [key for key, implied in implied_systems.items() if implied == name]
-        return _has_key("system", named({"const": name}, *keys))
-
-    tables = {
-        name: available(name, factories)
-        for name, factories in workloads.WORKLOADS_BY_SYSTEM.items()
-    }
-    default = available("default", workloads.REGISTRY)
-    # As in `system_config.runs_as_service`.
-    check_keys = [key for section in list_default_sections() for key in section.list_check_keys()]
-    runs_as_service = {
-        **_has_key("system", named({"enum": list(systems.EXTERNAL_SYSTEMS)}, *implied_systems)),
-        "anyOf": [
-            *(_has_key(key, {"type": "array", "minItems": 1}) for key in check_keys),
-            _has_key(
-                "workload", named({"enum": list(implied_workloads.values())}, *implied_workloads)
-            ),
-        ],
-    }
-    is_unknown = _has_key("system", {"anyOf": [_SYSTEM_FILE, named(VARIABLE)]})
-    cases = [
-        ({"anyOf": [is_unknown, {"required": ["matrix"]}]}, {"anyOf": [default, *tables.values()]}),
-        (runs_as_service, tables[SERVICES]),
-        *((system_is(name), table) for name, table in tables.items()),
-    ]
-    schema = default
-    for condition, table in reversed(cases):
-        schema = {"if": condition, "then": table, "else": schema}
-    return schema
+    """Return the JSON Schema for a plan's `workload` key."""
+    structs = {name: _require_options_type(factory) for name, factory in workloads.REGISTRY.items()}
+    schema = _component_schema(builder, "workload", structs, list_implied_workloads(), {})
+    return builder.define("workload", schema)

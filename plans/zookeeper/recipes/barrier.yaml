@@ -5,7 +5,7 @@ description: >
   participant starts a round before all have entered, or leaves before all have finished or failed,
   and rounds never overlap.
 system: zookeeper
-workload: {name: barrier, size: 4, pause_probability: 0.01, crash_probability: 0.01}
+workload: {name: zookeeper-barrier, size: 4, pause_probability: 0.01, crash_probability: 0.01}
 nemesis:
   - {fault: partition, targets: {one_of: [leader, one, majority, one-way]}, at: 1s, duration: 4s, every: 11s}
   - {fault: kill, targets: {one_of: [one, leader]}, at: 4s, duration: 4s, every: 11s}

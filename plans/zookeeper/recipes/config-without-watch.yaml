@@ -4,7 +4,7 @@ description: >
   update starts just after that, the reader unknowingly sees both old and new parts. Invalid with
   every seed.
 system: zookeeper
-workload: {name: config, watch: false}
+workload: {name: zookeeper-config, watch: false}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

@@ -5,7 +5,7 @@ description: >
   partitioned, killed and paused, and writers succeed each other. No reader sees a mix of two
   configurations, or an older one than its session has already seen.
 system: zookeeper
-workload: {name: config}
+workload: {name: zookeeper-config}
 nemesis:
   - {fault: partition, targets: {one_of: [one, majority, one-way, leader]}, at: 2s, duration: 3s, every: 9s}
   - {fault: kill, targets: {one_of: [leader, one]}, at: 4500ms, duration: 3s, every: 9s}

@@ -5,7 +5,7 @@ description: >
   distinct value, and every value is accounted for. An increment without a response may or may not
   have taken effect.
 system: zookeeper
-workload: {name: counter, keys: 2, session: 2s}
+workload: {name: zookeeper-counter, keys: 2, session: 2s}
 nemesis:
   - {fault: partition, targets: {one_of: [one, majority, one-way, leader]}, at: 2s, duration: 3s, every: 9s}
   - {fault: kill, targets: {one_of: [leader, one]}, at: 4500ms, duration: 3s, every: 9s}

@@ -5,7 +5,7 @@ description: >
   stops when it learns that its session has ended, no write from an older leader is accepted after
   one from a newer leader, and a waiting candidate is elected promptly.
 system: zookeeper
-workload: {name: election, writes: 3, pause_probability: 0.015, crash_probability: 0.015}
+workload: {name: zookeeper-election, writes: 3, pause_probability: 0.015, crash_probability: 0.015}
 nemesis:
   - {fault: partition, targets: {one_of: [leader, one, majority, one-way]}, at: 1s, duration: 4s, every: 11s}
   - {fault: kill, targets: {one_of: [one, leader]}, at: 4s, duration: 4s, every: 11s}

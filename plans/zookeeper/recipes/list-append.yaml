@@ -4,7 +4,7 @@ description: >
   version of every list that it read. Servers are partitioned, killed and paused. The reads reveal
   the order of the appends, and the dependency graph of the transactions has no cycle.
 system: zookeeper
-workload: {name: list-append, keys: 8, session: 2s}
+workload: {name: zookeeper-list-append, keys: 8, session: 2s}
 nemesis:
   - {fault: partition, targets: {one_of: [one, majority, one-way, leader]}, at: 2s, duration: 3s, every: 9s}
   - {fault: kill, targets: {one_of: [leader, one]}, at: 4500ms, duration: 3s, every: 9s}

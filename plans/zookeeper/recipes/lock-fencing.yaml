@@ -3,7 +3,7 @@ description: >
   Like lock-no-fencing, but the protected znode stores the highest token that it has seen (the
   lock's zxid), and rejects writes with a lower one.
 system: zookeeper
-workload: {name: lock, keys: 2, pause_probability: 0.15}
+workload: {name: zookeeper-lock, keys: 2, pause_probability: 0.15}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

@@ -3,7 +3,7 @@ description: >
   A holder updates three znodes in turn, and sometimes crashes in between. Its session expires, and
   the next holder reads the partial update. Invalid with every seed.
 system: zookeeper
-workload: {name: lock, keys: 2, parts: 3, crash_probability: 0.15, writes: 1}
+workload: {name: zookeeper-lock, keys: 2, parts: 3, crash_probability: 0.15, writes: 1}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

@@ -4,7 +4,7 @@ description: >
   acquires the lock, and the first then resumes as if it still held it. Tokens are not compared, so
   its write is accepted. Invalid with every seed.
 system: zookeeper
-workload: {name: lock, keys: 2, fencing: false, pause_probability: 0.15}
+workload: {name: zookeeper-lock, keys: 2, fencing: false, pause_probability: 0.15}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

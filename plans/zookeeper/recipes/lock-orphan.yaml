@@ -5,7 +5,7 @@ description: >
   name and deletes it, so the lock is available again as soon as the links recover.
   So much loss at the leader can stop every client, so one of the two faults targets a follower.
 system: zookeeper
-workload: {name: lock, keys: 5, session: 20s}
+workload: {name: zookeeper-lock, keys: 5, session: 20s}
 nemesis:
   - {fault: packet, targets: {one_of: [follower, leader]}, loss: 0.7, at: 4s, duration: 4s, every: 24s}
 time_limit: 40s

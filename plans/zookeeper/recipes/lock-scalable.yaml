@@ -4,7 +4,7 @@ description: >
   partitioned, killed and paused. The lock has one holder at a time, no write is accepted after one
   from a later holder, each release wakes one client, and a free lock is granted to a waiter.
 system: zookeeper
-workload: {name: lock, kind: scalable, keys: 2}
+workload: {name: zookeeper-lock, kind: scalable, keys: 2}
 nemesis:
   - {fault: partition, targets: {one_of: [leader, one, majority, one-way]}, at: 1s, duration: 4s, every: 11s}
   - {fault: kill, targets: {one_of: [one, leader]}, at: 4s, duration: 4s, every: 11s}

@@ -4,7 +4,7 @@ description: >
   partitioned, killed and paused. The protected znode compares tokens, so no write is accepted after
   one from a later holder.
 system: zookeeper
-workload: {name: lock, kind: simple, keys: 2}
+workload: {name: zookeeper-lock, kind: simple, keys: 2}
 nemesis:
   - {fault: partition, targets: {one_of: [leader, one, majority, one-way]}, at: 1s, duration: 4s, every: 11s}
   - {fault: kill, targets: {one_of: [one, leader]}, at: 4s, duration: 4s, every: 11s}

@@ -1,6 +1,6 @@
 title: The session of a crashed lock holder expires after the clocks step back
 system: zookeeper
-workload: {name: lock, keys: 1, min_acquires: 20, crash_probability: 0.3}
+workload: {name: zookeeper-lock, keys: 1, min_acquires: 20, crash_probability: 0.3}
 nemesis:
   - {fault: bump-clock, targets: all, delta: 10m, at: 100ms, duration: 2s}
 time_limit: 20s

@@ -257,8 +257,8 @@ INVALID_COMPONENTS = {
     "system: {name: raft, bugg: x}": "1 system.bugg unknown-key",
     "system: {name: raft, bug: ''}": "1 system.bug unknown-name",
     "system: {name: raft, bug: [x]}": "1 system.bug unknown-name",
-    "workload: {name: lock, bug: queue-takes-any}": "1 workload.bug unsupported",
-    "workload: {name: counter, bug: no-fencing-token}": "1 workload.bug unsupported",
+    "workload: {name: zookeeper-lock, bug: queue-takes-any}": "1 workload.bug unsupported",
+    "workload: {name: zookeeper-counter, bug: no-fencing-token}": "1 workload.bug unsupported",
     "expect: {faults-applied: invalid}": "1 expect.faults-applied invalid-value",
 }
 

@@ -41,7 +41,7 @@ def test_flags_become_a_plan() -> None:
     )
     assert (plan.nodes, plan.concurrency, plan.time_limit) == (25, 50, 20 * SECOND)
     assert plan.system.options["latency"] == "100ms"
-    assert plan.workload.options == {"topology": "tree4"}
+    assert plan.workload == ComponentSpec("maelstrom-broadcast", {"topology": "tree4"})
     assert [fault.name for fault in plan.nemesis] == ["partition"]
 
 
@@ -59,7 +59,7 @@ def test_each_exercise_is_a_plan(command_line: str, monkeypatch: pytest.MonkeyPa
     )
     assert main(["maelstrom", "test", "--bin", "./node", *shlex.split(command_line)]) == 0
     plan = plan_from_flags(parsed_flags[0])
-    assert plan.workload.name == shlex.split(command_line)[1]
+    assert plan.workload.name == "maelstrom-" + shlex.split(command_line)[1]
     assert len(plan.nemesis) == command_line.count("partition")
 
 
@@ -98,8 +98,8 @@ def test_reproduce_command_repeats_the_given_flags() -> None:
         ({"nemesis": (ComponentSpec("bump-clock"),)}, "'node' does not support bump-clock"),
         ({"nemesis": (ComponentSpec("packet", {"duplicate": 0.5}),)}, "must not be duplicated"),
         ({"nemesis": (ComponentSpec("kill", {"targets": ["n5"]}),)}, "there is no node 'n5'"),
-        ({"workload": ComponentSpec("echo", {"keys": 3})}, "workload.keys"),
-        ({"workload": ComponentSpec("cas-register")}, "unknown workload 'cas-register'"),
+        ({"workload": ComponentSpec("maelstrom-echo", {"keys": 3})}, "workload.keys"),
+        ({"workload": ComponentSpec("cas-register")}, "cannot run 'cas-register'"),
     ],
 )
 def test_plan_with_unsupported_feature_is_rejected(change: dict[str, Any], message: str) -> None:

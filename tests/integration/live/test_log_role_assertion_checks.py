@@ -84,7 +84,7 @@ def test_assertions_of_maelstrom_program_are_checked(tmp_path: Path) -> None:
     system = {"name": "maelstrom", "bin": str(program)}
     plan = {
         "system": system,
-        "workload": "echo",
+        "workload": "maelstrom-echo",
         "driver": "live",
         "nodes": 1,
         "time_limit": "1s",

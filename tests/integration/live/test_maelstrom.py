@@ -57,7 +57,7 @@ def run_program(
     plan = Plan(
         name="maelstrom",
         system=ComponentSpec("maelstrom", system),
-        workload=ComponentSpec(workload),
+        workload=ComponentSpec(f"maelstrom-{workload}"),
         driver=DriverMode.LIVE,
         thresholds=Thresholds(1, 0, 0),
         **{**defaults, **plan_fields},

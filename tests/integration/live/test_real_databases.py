@@ -208,6 +208,13 @@ def test_primary_without_faults_is_linearizable(
     assert not find_processes(run_token)
 
 
+@pytest.mark.needs("system: postgres")
+def test_counter_runs_on_postgres(tmp_path: Path) -> None:
+    result = run_until_conclusive(make_plan("postgres", ComponentSpec("counter")), tmp_path)
+    assert verdicts_by_check(result) == dict.fromkeys(result.results, "valid"), result.results
+    assert "counter" in result.results
+
+
 @pytest.mark.slow
 @pytest.mark.needs("system: rabbitmq")
 def test_rabbitmq_quorum_queue_loses_nothing_under_partition(

@@ -67,7 +67,7 @@ def test_safe_but_unavailable_system_gets_advice_that_works(tmp_path: Path) -> N
 
 @pytest.mark.quick
 def test_lock_holder_that_oversleeps_is_no_outage(tmp_path: Path) -> None:
-    workload = {"name": "lock", "pause_probability": 0.5}
+    workload = {"name": "zookeeper-lock", "pause_probability": 0.5}
     result = run(tmp_path, system="zookeeper", workload=workload, time_limit="20s")
     operations = result.evidence.operations
     assert operations["write"].failed and operations["release"].failed

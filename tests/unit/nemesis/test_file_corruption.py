@@ -79,7 +79,11 @@ def test_invalid_fault_is_rejected(options: dict[str, Any]) -> None:
 
 
 def test_maelstrom_program_is_rejected() -> None:
-    plan = {"system": {"name": "maelstrom", "bin": sys.executable}, "workload": "echo", "nodes": 3}
+    plan = {
+        "system": {"name": "maelstrom", "bin": sys.executable},
+        "workload": "maelstrom-echo",
+        "nodes": 3,
+    }
     with pytest.raises(PlanError, match="does not support corrupt-file") as error:
         load_plan(plan | {"driver": "live", "nemesis": [{"fault": CORRUPT_FILE}]})
     assert len(error.value.issues) == 1

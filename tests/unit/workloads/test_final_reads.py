@@ -11,14 +11,14 @@ from tests.support.fakes.generator_runner import run_generator
 from weaklink.harness import generator as gen
 from weaklink.harness.contracts.driver import REPLICAS_SETTLED
 from weaklink.harness.history.op import NEMESIS, Op, fail, observation, ok
-from weaklink.workloads import WORKLOADS_BY_SYSTEM
-from weaklink.workloads.external_program import ProgramQueueOptions, build_queue_workload
+from weaklink.workloads import IMPORT_PATHS, REGISTRY
+from weaklink.workloads.queue import DrainedQueueOptions, build_queue_workload
 from weaklink.workloads.transactions import TransactionsOptions, build_rw_register_workload
 
 
-@pytest.mark.parametrize("name", WORKLOADS_BY_SYSTEM["program"])
+@pytest.mark.parametrize("name", IMPORT_PATHS)
 def test_final_reads_accept_an_observation_before_their_first_request(name: str) -> None:
-    build = WORKLOADS_BY_SYSTEM["program"][name]
+    build = REGISTRY[name]
     workload = build(get_type_hints(build)["options"](), nodes=["n1"], rng=Random(0))
     context = gen.Context(0, 0b11, 0b11, (NEMESIS, 0))
     reads = gen.clients(workload.final_generator)
@@ -33,7 +33,7 @@ def test_queue_is_drained_through_the_client_that_is_served() -> None:
             return fail(op, "status-421")
         return ok(op, elements.pop()) if elements else fail(op, "empty")
 
-    workload = build_queue_workload(ProgramQueueOptions(), nodes=["n1"], rng=Random(0))
+    workload = build_queue_workload(DrainedQueueOptions(), nodes=["n1"], rng=Random(0))
     history = run_generator(gen.clients(workload.final_generator), respond=respond)
     assert history[-1].code == "empty"
 

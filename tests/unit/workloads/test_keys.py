@@ -19,7 +19,7 @@ from weaklink.workloads.register import RETIRED_KEYS_PER_ROUND
 
 NODES = ("n1", "n2", "n3")
 each_workload = pytest.mark.parametrize(
-    "name", ["register", "cas-register", "kv", "append", "rw-register", "list-append"]
+    "name", ["register", "cas-register", "kv", "append", "rw-register", "zookeeper-list-append"]
 )
 
 

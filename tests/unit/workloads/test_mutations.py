@@ -25,14 +25,14 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
+from weaklink.workloads import IMPORT_PATHS, MAELSTROM_PREFIX, REGISTRY
 
 # Workloads in these modules need znodes, which InMemoryStore does not implement.
 ZNODE_WORKLOAD_MODULES = ("weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree")
 PHASE_DURATION = SECOND
 MAX_SEEDS = 10  # A mutation must be detected with at least one of this many seeds.
 # Where the search starts for mutations that few seeds expose.
-FIRST_DETECTING_SEEDS = {("election", "dropped"): 9, ("config", "dropped"): 9}
+FIRST_DETECTING_SEEDS = {("zookeeper-election", "dropped"): 9, ("zookeeper-config", "dropped"): 9}
 
 
 class InMemoryStore:
@@ -43,9 +43,9 @@ class InMemoryStore:
         self.holders: dict[Any, Any] = {}
         self.accounts = dict.fromkeys("01234567", 10)
         self.token = 0
-        self.is_bank = name == "program bank"
+        self.is_bank = name == "bank+native"
         self.position = 0
-        self.is_counter = name == "program counter"
+        self.is_counter = name == "counter+native"
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
         self.position += 1
@@ -124,15 +124,11 @@ def failed_checks_in_memory(
     name: str, options: dict[str, Any], mutation: Any, seed: int
 ) -> Iterator[str]:
     """Run a workload with a mutation on InMemoryStore, and yield the failed checks' names."""
-    is_program = name.startswith("program ")
-    factory = (
-        WORKLOADS_BY_SYSTEM["program"][name.removeprefix("program ")]
-        if is_program
-        else REGISTRY[name]
+    workload_name, _, variant = name.partition("+")
+    workload = build_workload(REGISTRY[workload_name], nodes=("n1",), rng=Random(seed), **options)
+    workload = workload.for_system(
+        workload.native_operations if variant == "native" else workload.required_operations
     )
-    workload = build_workload(factory, nodes=("n1",), rng=Random(seed), **options)
-    if is_program:
-        workload = workload.for_system(frozenset(dir(InMemoryStore)))
     store = InMemoryStore(name)
     clients = dict[Any, MutatingClient]()
 
@@ -217,14 +213,14 @@ OUTCOMES = [
     ("kv", {"read_mode": "eventual", "system.name": "craq"}, "detected detected detected -"),
     ("append", {}, "detected detected detected detected"),
     ("rw-register", {}, "detected detected detected detected"),
-    ("list-append", {}, "detected detected detected detected"),
+    ("zookeeper-list-append", {}, "detected detected detected detected"),
     ("append", {"level": "serializable"}, "detected permitted detected detected"),
     ("append", {"level": "read-committed"}, "permitted permitted detected permitted"),
     ("bank", {}, "permitted permitted permitted detected"),
     ("jepsen:counter", {}, "detected detected detected -"),
     ("set-full", {}, "detected detected detected -"),
     ("causal", {}, "detected detected detected -"),
-    ("counter", {}, "detected detected detected -"),
+    ("zookeeper-counter", {}, "detected detected detected -"),
     ("set", {}, "detected permitted detected -"),
     ("set", {"duplicates": True}, "detected permitted permitted -"),
     ("comments", {}, "detected permitted permitted -"),
@@ -233,23 +229,25 @@ OUTCOMES = [
     ("long-fork", {}, "permitted permitted - -"),
     ("adya", {}, "detected - - -"),
     ("kafka", {}, "detected - detected -"),
-    ("queue", {}, "detected - detected -"),
+    ("zookeeper-queue", {}, "detected - detected -"),
     ("total-queue", {}, "detected - permitted -"),
     ("unordered-queue", {}, "permitted - detected -"),
-    ("lock", {}, "detected - permitted -"),
+    ("zookeeper-lock", {}, "detected - permitted -"),
     ("lease-lock", {}, "detected - permitted -"),
-    ("election", {}, "detected - permitted -"),
-    ("config", {}, "detected detected - -"),
+    ("zookeeper-election", {}, "detected - permitted -"),
+    ("zookeeper-config", {}, "detected detected - -"),
     ("tree", {}, "detected detected permitted -"),
-    ("barrier", {}, "- - - -"),
-    ("herd", {}, "- - - -"),
-    ("counter-herd", {}, "- - - -"),
-    ("program cas-register", {}, "detected detected detected -"),
-    ("program counter", {}, "detected detected detected -"),
-    ("program bank", {}, "permitted permitted permitted detected"),
-    ("program queue", {}, "detected - permitted -"),
-    ("program queue", {"duplicates": False}, "detected - detected -"),
-    ("program lock", {}, "detected - - -"),
+    ("zookeeper-barrier", {}, "- - - -"),
+    ("zookeeper-herd", {}, "- - - -"),
+    ("zookeeper-counter-herd", {}, "- - - -"),
+    ("cas-register", {"cas_missing_keys": False}, "detected detected detected -"),
+    ("counter", {}, "detected detected detected -"),
+    ("queue", {}, "detected - permitted -"),
+    ("counter+native", {}, "detected detected detected -"),
+    ("bank+native", {}, "permitted permitted permitted detected"),
+    ("queue+native", {}, "detected - permitted -"),
+    ("queue+native", {"duplicates": False}, "detected - detected -"),
+    ("lock", {}, "detected - - -"),
 ]
 CASES = [
     (name, options, mutation, expected)
@@ -291,8 +289,7 @@ def test_fractured_read_hides_only_the_last_element_of_a_list() -> None:
 
 
 def test_every_workload_is_listed() -> None:
-    listed = {name for name, *_ in CASES}
-    listed.add("etcd-robustness")  # Not in the table: no simulated system supports it.
-    program = WORKLOADS_BY_SYSTEM["program"]
-    own = [name for name in program if program[name] is not REGISTRY.get(name)]
-    assert listed >= {*REGISTRY, *(f"program {name}" for name in own)}
+    listed = {name.partition("+")[0] for name, *_ in CASES}
+    # No simulated system supports the others.
+    expected = {name for name in IMPORT_PATHS if not name.startswith(MAELSTROM_PREFIX)}
+    assert listed == expected - {"etcd-robustness"}

@@ -10,20 +10,12 @@ from tests.support.options import build_workload
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import options_type
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.workloads import REGISTRY, SEEDED_BUG_MODULES, WORKLOADS_BY_SYSTEM
-
-FACTORIES = {
-    f"{system}/{name}": factory
-    for system, workloads in {"any": REGISTRY, **WORKLOADS_BY_SYSTEM}.items()
-    for name, factory in workloads.items()
-    if name not in ("operations", "command")
-    and (system == "any" or factory is not REGISTRY.get(name))
-}
+from weaklink.workloads import IMPORT_PATHS, REGISTRY, SEEDED_BUG_MODULES
 
 
-@pytest.mark.parametrize("name", FACTORIES)
+@pytest.mark.parametrize("name", IMPORT_PATHS)
 def test_workload_builds_with_its_default_options(name: str) -> None:
-    assert build_workload(FACTORIES[name], nodes=("n1",), rng=Random(0)).checkers
+    assert build_workload(REGISTRY[name], nodes=("n1",), rng=Random(0)).checkers
 
 
 def test_only_workloads_with_seeded_bugs_declare_the_bug_option() -> None:

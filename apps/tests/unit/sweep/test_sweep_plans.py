@@ -101,7 +101,7 @@ def test_compose_file_gets_the_system_of_init(file: Path, monkeypatch: pytest.Mo
         (PROGRAM, COMMAND, "sim", "cannot be simulated"),
         (PROGRAM + "workload: {command: [a]}\ndriver: sim", [], None, ":3: .*cannot be simulated"),
         (PROGRAM + "workload: {enviroment: {}}", COMMAND, None, ":2: .*'environment'"),
-        ("system: raft", COMMAND, None, "a command needs a system that"),
+        ("system: raft", COMMAND, None, "`command` needs a system that"),
     ],
 )
 def test_mistake_gives_one_error(

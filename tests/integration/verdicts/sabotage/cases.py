@@ -17,7 +17,6 @@ from weaklink.harness.runner.building.generators import GeneratorBuilder
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
-from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
 
 MODEL_SYSTEM = f"{ModelSystem.__module__}:{ModelSystem.__name__}"
 
@@ -39,7 +38,7 @@ class Subject(NamedTuple):
 _TXNS = "read-only-txn writing-txn"
 _ZNODES = "create delete exists getChildren getData setData"
 _BRIEF = {"retry_timeout": "1s"}
-# A name is `[table.]workload[+variant]`, where the table is a key of `WORKLOADS_BY_SYSTEM`.
+# A name is `workload[+variant]`. In the variant `native`, the store needs no emulation.
 SUBJECTS = {
     "register": Subject(stores.KvStore, "read write"),
     "cas-register": Subject(stores.KvStore, "read write cas"),
@@ -65,36 +64,40 @@ SUBJECTS = {
     "set": Subject(stores.KvStore, "add elements"),
     "lease-lock": Subject(stores.LockStore, "lock write unlock read", {"hold_time": "10ms"}),
     "etcd-robustness": Subject(stores.EtcdStore, "range transact grant revoke compact follow"),
-    "program.cas-register": Subject(stores.KvStore, "read write cas"),
-    "program.queue": Subject(stores.QueueStore, "enqueue dequeue"),
-    "program.counter": Subject(stores.CounterStore, "add read"),
-    "program.bank": Subject(stores.BankStore, "transfer read"),
-    "program.lock": Subject(stores.LockStore, "acquire release"),
-    "maelstrom.broadcast": Subject(stores.MaelstromStore, "broadcast read"),
-    "maelstrom.echo": Subject(stores.MaelstromStore, "echo"),
-    "maelstrom.g-counter": Subject(stores.MaelstromCounterStore, "add read"),
-    "maelstrom.g-set": Subject(stores.MaelstromStore, "add read"),
-    "maelstrom.kafka": Subject(
+    "cas-register+writes-first": Subject(
+        stores.KvStore, "read write cas", {"cas_missing_keys": False}
+    ),
+    "queue": Subject(stores.TxnStore, "writing-txn"),
+    "queue+native": Subject(stores.QueueStore, "enqueue dequeue"),
+    "counter": Subject(stores.TxnStore, _TXNS),
+    "counter+native": Subject(stores.CounterStore, "add read"),
+    "bank+native": Subject(stores.BankStore, "transfer read"),
+    "lock": Subject(stores.LockStore, "acquire release"),
+    "maelstrom-broadcast": Subject(stores.MaelstromStore, "broadcast read"),
+    "maelstrom-echo": Subject(stores.MaelstromStore, "echo"),
+    "maelstrom-g-counter": Subject(stores.MaelstromCounterStore, "add read"),
+    "maelstrom-g-set": Subject(stores.MaelstromStore, "add read"),
+    "maelstrom-kafka": Subject(
         stores.MaelstromStore, "send poll commit_offsets list_committed_offsets"
     ),
-    "maelstrom.lin-kv": Subject(stores.MaelstromStore, "read write cas"),
-    "maelstrom.pn-counter": Subject(stores.MaelstromCounterStore, "add read"),
-    "maelstrom.txn-list-append": Subject(stores.MaelstromStore, _TXNS),
-    "maelstrom.txn-rw-register": Subject(stores.MaelstromStore, _TXNS),
-    "maelstrom.unique-ids": Subject(stores.MaelstromStore, "generate"),
+    "maelstrom-lin-kv": Subject(stores.MaelstromStore, "read write cas"),
+    "maelstrom-pn-counter": Subject(stores.MaelstromCounterStore, "add read"),
+    "maelstrom-txn-list-append": Subject(stores.MaelstromStore, _TXNS),
+    "maelstrom-txn-rw-register": Subject(stores.MaelstromStore, _TXNS),
+    "maelstrom-unique-ids": Subject(stores.MaelstromStore, "generate"),
     "tree": Subject(None, f"{_ZNODES} multi sync close"),
-    "lock": Subject(None, _ZNODES, _BRIEF),
-    "herd": Subject(None, "create delete exists"),
-    "counter": Subject(None, "create getData setData sync", _BRIEF),
-    "counter-herd": Subject(None, "create getData setData sync"),
-    "config": Subject(None, "create delete exists getData setData", _BRIEF),
-    "queue": Subject(None, "create delete getChildren getData sync", _BRIEF),
-    "list-append": Subject(None, "getData multi", _BRIEF),
-    "election": Subject(None, _ZNODES, _BRIEF),
-    "barrier": Subject(None, "create delete exists getChildren setData", {"size": 3}),
+    "zookeeper-lock": Subject(None, _ZNODES, _BRIEF),
+    "zookeeper-herd": Subject(None, "create delete exists"),
+    "zookeeper-counter": Subject(None, "create getData setData sync", _BRIEF),
+    "zookeeper-counter-herd": Subject(None, "create getData setData sync"),
+    "zookeeper-config": Subject(None, "create delete exists getData setData", _BRIEF),
+    "zookeeper-queue": Subject(None, "create delete getChildren getData sync", _BRIEF),
+    "zookeeper-list-append": Subject(None, "getData multi", _BRIEF),
+    "zookeeper-election": Subject(None, _ZNODES, _BRIEF),
+    "zookeeper-barrier": Subject(None, "create delete exists getChildren setData", {"size": 3}),
 }
 # These send one round of requests at the start, so they cannot show a recovery, and get no fault.
-ONE_ROUND = ("herd", "counter-herd")
+ONE_ROUND = ("zookeeper-herd", "zookeeper-counter-herd")
 
 
 def list_onsets(subject: str) -> list[Onset]:
@@ -121,23 +124,20 @@ CASES = [
 ]
 
 
-def find_workload(subject: str) -> tuple[Any, str]:
-    """Return the table of workloads that a subject uses, and its name in that table."""
-    table, _, name = subject.partition("+")[0].rpartition(".")
-    return WORKLOADS_BY_SYSTEM[table] if table else REGISTRY, name
+def get_workload_name(subject: str) -> str:
+    return subject.partition("+")[0]
 
 
 def run_subject(subject: str, onset: Onset, saboteur: Saboteur, **keys: Any) -> RunResult:
     """Run a whole plan with one fault in the simulator. `keys` are added to the plan."""
     store, _, options = SUBJECTS[subject]
-    table, workload = find_workload(subject)
     duration = "2s" if onset is Onset.END else "1s"
     plan = {
         "system": {"name": MODEL_SYSTEM, "store": store.__name__} if store else "zookeeper",
         "driver": "sim",
         "driver_options": {"latency": "5ms"},  # Some recipes retry without a pause.
         "seed": 1,
-        "workload": {"name": workload, **options},
+        "workload": {"name": get_workload_name(subject), **options},
         "nemesis": [{"fault": "pause", "targets": "n3", "at": "1s", "duration": duration}],
         "time_limit": "3s",
         "rate": 40,
@@ -149,7 +149,6 @@ def run_subject(subject: str, onset: Onset, saboteur: Saboteur, **keys: Any) -> 
         del plan["nemesis"]
     build = GeneratorBuilder.build
     with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(WORKLOADS_BY_SYSTEM, MODEL_SYSTEM, table)
         patch.setattr(
             GeneratorBuilder, "build", lambda self: EventTap(build(self), saboteur.on_event)
         )

@@ -16,7 +16,7 @@ from tests.integration.verdicts.sabotage.cases import (
     SUBJECTS,
     Case,
     Onset,
-    find_workload,
+    get_workload_name,
     list_onsets,
     run_subject,
 )
@@ -25,30 +25,34 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.op import Op, fail, ok
-from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
+from weaklink.workloads import IMPORT_PATHS
 
 # Patterns of `workload/operation/defect/onset`, and why the workload's results stay correct.
 NO_OBSERVABLE_EFFECT = {
-    "maelstrom.echo/echo/ignored/.*": "An echo neither reads nor changes any state.",
-    "(tree|counter|counter-herd|queue)/sync/ignored/.*": (
+    "maelstrom-echo/echo/ignored/.*": "An echo neither reads nor changes any state.",
+    "(tree|zookeeper-(counter|counter-herd|queue))/sync/ignored/.*": (
         "A sync only matters to a read from a server that lags, and these runs have none."
     ),
-    "(lock|election)/exists/.*": "A waiter that cannot watch its predecessor polls instead.",
-    "counter/create/.*/(healing|end)": "Only the first increment of a counter creates a znode.",
-    "barrier/setData/ignored/.*": (
+    "zookeeper-(lock|election)/exists/.*": (
+        "A waiter that cannot watch its predecessor polls instead."
+    ),
+    "zookeeper-counter/create/.*/(healing|end)": (
+        "Only the first increment of a counter creates a znode."
+    ),
+    "zookeeper-barrier/setData/ignored/.*": (
         "The write only places a participant's work in the order of zxids. Nothing reads it."
     ),
 }
 # `make test` runs these, and each model store's ignored operations that begin at the end.
 QUICK = (
-    "(kv|program.queue|program.lock)/.*/end",
-    "program.bank/.*",
+    "(kv|queue.native|lock)/.*/end",
+    "bank.native/.*",
     "total-queue.native/drain/fails/end",
     "etcd-robustness/compact/fails/end",
-    "maelstrom.kafka/commit_offsets/fails/end",
-    "(tree|lock|election)/setData/ignored/end",
-    "queue/delete/ignored/end",
-    "counter-herd/getData/ignored/start",
+    "maelstrom-kafka/commit_offsets/fails/end",
+    "(tree|zookeeper-(lock|election))/setData/ignored/end",
+    "zookeeper-queue/delete/ignored/end",
+    "zookeeper-counter-herd/getData/ignored/start",
 )
 
 
@@ -119,7 +123,7 @@ def test_account_that_stays_locked_fails(account: int, monkeypatch: pytest.Monke
         return transfer(store, op)
 
     monkeypatch.setattr(BankStore, "do_transfer", transfer_unless_locked)
-    run = run_subject("program.bank", Onset.END, Saboteur())
+    run = run_subject("bank+native", Onset.END, Saboteur())
     assert run.results["availability"].verdict == "invalid"
 
 
@@ -147,9 +151,7 @@ def test_wait_for_a_lost_write_is_no_outage(
 
 @pytest.mark.quick
 def test_every_workload_is_a_subject() -> None:
-    tables = (REGISTRY, WORKLOADS_BY_SYSTEM["program"], WORKLOADS_BY_SYSTEM["maelstrom"])
-    covered = {table.import_paths[name] for table, name in map(find_workload, SUBJECTS)}
-    assert covered == {path for table in tables for path in table.import_paths.values()}
+    assert set(map(get_workload_name, SUBJECTS)) == set(IMPORT_PATHS)
 
 
 @pytest.mark.quick

@@ -76,7 +76,10 @@ def test_pinned_clients_are_saved_with_the_plan(tmp_path: Path) -> None:
     ("changes", "message"),
     [
         ({"concurrency": 8}, "8 of the 8 clients are pinned"),
-        ({"system": "zookeeper", "workload": "lock"}, "pinned_clients: .* lock cannot be moved"),
+        (
+            {"system": "zookeeper", "workload": "zookeeper-lock"},
+            "pinned_clients: .*lock cannot be moved",
+        ),
         ({"pinned_clients": {"reader": 1}}, "did you mean 'readers'"),
     ],
 )

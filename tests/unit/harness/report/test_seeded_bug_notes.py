@@ -11,7 +11,9 @@ from weaklink.harness.store.run_result import CheckOutcome
 
 def make_plan(bug: str = "", workload_bug: str = "") -> Plan:
     workload = (
-        ComponentSpec("lock", {"bug": workload_bug}) if workload_bug else ComponentSpec("register")
+        ComponentSpec("zookeeper-lock", {"bug": workload_bug})
+        if workload_bug
+        else ComponentSpec("register")
     )
     system = ComponentSpec("zookeeper" if workload_bug else "craq", {"bug": bug} if bug else {})
     return Plan("a-plan", system, workload, seed=3)

@@ -104,8 +104,10 @@ def test_failure_of_another_system_or_seeded_bug_is_not_retried(tmp_path: Path) 
         and saved_examples(tmp_path, PLAN, slow)
     )
     assert not saved_examples(tmp_path, replace(slow, driver=DriverMode.LIVE))
-    counter = load_plan({"system": "zookeeper", "workload": "counter"})
-    with_bug = replace(counter, workload=ComponentSpec("counter", {"bug": "counter-again"}))
+    counter = load_plan({"system": "zookeeper", "workload": "zookeeper-counter"})
+    with_bug = replace(
+        counter, workload=ComponentSpec("zookeeper-counter", {"bug": "counter-again"})
+    )
     save_failures(
         {
             STALE: make_failed_runs(

@@ -12,13 +12,11 @@ from tests.support.options import build_workload
 from weaklink.harness.contracts.state_machine import CompleteOp, Send
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.maelstrom.system import MaelstromOptions, MaelstromSystem
-from weaklink.workloads import WORKLOADS_BY_SYSTEM
+from weaklink.workloads import MAELSTROM_PREFIX, REGISTRY
 
 
 def make_client(workload: str) -> Any:
-    built = build_workload(
-        WORKLOADS_BY_SYSTEM["maelstrom"][workload], nodes=("n0", "n1"), rng=Random(0)
-    )
+    built = build_workload(REGISTRY[MAELSTROM_PREFIX + workload], nodes=("n0", "n1"), rng=Random(0))
     assert built.wrap_client is not None
     return built.wrap_client(
         MaelstromSystem(2, MaelstromOptions(bin="x")).client("c0", "n0", Random(0)), "c0", Random(0)

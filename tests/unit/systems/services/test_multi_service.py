@@ -155,7 +155,7 @@ def test_fault_with_unknown_target_is_rejected(fault: Any, message: str) -> None
 
 def test_maelstrom_system_rejects_service_targets() -> None:
     system = {"name": "maelstrom", "bin": "docs/examples/maelstrom/lin_kv.py"}
-    plan = {"system": system, "workload": "lin-kv", "driver": "live", "nemesis": "kill"}
+    plan = {"system": system, "workload": "maelstrom-lin-kv", "driver": "live", "nemesis": "kill"}
     assert generate_plan([load_plan(plan)], 1).system.name == "maelstrom"
     with pytest.raises(PlanError, match="there is no service 'db'"):
         load_plan({**plan, "nemesis": {"fault": "kill", "targets": "db.one"}})

@@ -42,7 +42,8 @@ def make_workload(kind: str, seed: int = 1, **options: Any) -> Workload:
 
 def run_and_check(workload: Workload, **run_options: Any) -> CheckResult:
     history, _ = run_recipe(workload, **run_options)
-    return workload.checkers[workload.name].check(history, UnlimitedBudget())
+    (checker,) = workload.checkers.values()
+    return checker.check(history, UnlimitedBudget())
 
 
 class RecipeScenario:
@@ -263,7 +264,9 @@ def test_correct_variant_passes(name: str, seeds: Seeds) -> None:
 
 
 def test_variant_of_another_workload_is_rejected() -> None:
-    with pytest.raises(ValueError, match="requires the workload queue, not 'counter'"):
+    with pytest.raises(
+        ValueError, match="requires the workload zookeeper-queue, not 'zookeeper-counter'"
+    ):
         VARIANTS["queue-blind-delete"].apply(make_workload("counter"))
 
 

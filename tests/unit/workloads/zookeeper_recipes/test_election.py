@@ -172,7 +172,7 @@ def test_correct_variants_pass(name: str, seeds: Seeds):
 
 
 def test_bug_of_another_workload_is_rejected():
-    with pytest.raises(ValueError, match="requires the workload election, not 'tree'"):
+    with pytest.raises(ValueError, match="requires the workload zookeeper-election, not 'tree'"):
         VARIANTS["leader-goes-on"].apply(
             Workload("tree", frozenset(), None, None, {}),
         )

@@ -77,7 +77,7 @@ def test_correct_variant_passes(name: str, seeds: Seeds) -> None:
 
 def test_variant_of_another_workload_is_rejected() -> None:
     other = build_workload(counter, nodes=("n1",), rng=Random(1))
-    with pytest.raises(ValueError, match="requires the workload list-append, not 'counter'"):
+    with pytest.raises(ValueError, match="zookeeper-list-append, not 'zookeeper-counter'"):
         VARIANTS["append-part-by-part"].apply(other)
 
 

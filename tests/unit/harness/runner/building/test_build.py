@@ -255,7 +255,7 @@ def test_external_system_is_named_after_its_executable(system: ComponentSpec, na
         (
             {"push": "{value}", "pop": ""},
             "queue",
-            "does not support dequeue, enqueue: it supports pop",
+            "does not support dequeue, enqueue. It supports pop",
         ),
         ({"read": "", "write": "{value}"}, "register", "5 keys, but {key} is missing in read, wr"),
     ],

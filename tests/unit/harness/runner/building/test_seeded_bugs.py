@@ -32,7 +32,7 @@ def registered_bug(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     module.VARIANTS = {"slower": variant}  # type: ignore[attr-defined]
     monkeypatch.setitem(__import__("sys").modules, "fake_bug_module", module)
     monkeypatch.setitem(systems.SEEDED_BUG_MODULES, "zookeeper", ("fake_bug_module",))
-    monkeypatch.setitem(workloads.SEEDED_BUG_MODULES, "lock", "fake_bug_module")
+    monkeypatch.setitem(workloads.SEEDED_BUG_MODULES, "zookeeper-lock", "fake_bug_module")
     yield
 
 

@@ -154,7 +154,7 @@ def test_most_runs_are_small_and_all_are_bounded_and_varied() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("bug", "verdict"), [(None, "valid"), ("watch-lowest", "invalid")])
 def test_short_lock_run_has_enough_contention_for_a_verdict(bug: str | None, verdict: str) -> None:
-    workload = {"name": "lock", **({"bug": bug} if bug else {})}
+    workload = {"name": "zookeeper-lock", **({"bug": bug} if bug else {})}
     settings = {"system": "zookeeper", "workload": workload, "rate": 2, "time_limit": "1s"}
     base = load_plan(settings | {"concurrency": 10, "thresholds": {"min_ok_ops": 0}})
     assert run_plan(base, RunOptions()).results["herd"].verdict == "unknown"

@@ -20,7 +20,7 @@ from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTime
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.report.warnings import warn_duplicate_deliveries
-from weaklink.workloads import WORKLOADS_BY_SYSTEM
+from weaklink.workloads import REGISTRY
 
 
 class FakeServiceStore:
@@ -88,9 +88,7 @@ class FakeServiceStore:
 
 
 def run_and_check(name: str, seed: int, bug_probability: float = 0, **options: Any) -> CheckResult:
-    workload = build_workload(
-        WORKLOADS_BY_SYSTEM["program"][name], nodes=("n1",), rng=Random(seed), **options
-    )
+    workload = build_workload(REGISTRY[name], nodes=("n1",), rng=Random(seed), **options)
     workload = workload.for_system(frozenset(dir(FakeServiceStore)))
     store = FakeServiceStore(bug_probability, Random(seed))
     clients = {}
@@ -147,9 +145,7 @@ def test_duplicate_delivery_is_noted_or_forbidden() -> None:
     ops = [put, ok(put), take, ok(take, 1), take, ok(take, 1), take, ok(take, None)]
 
     def check_queue(**options: Any) -> CheckResult:
-        workload = build_workload(
-            WORKLOADS_BY_SYSTEM["program"]["queue"], nodes=("n1",), rng=Random(0), **options
-        )
+        workload = build_workload(REGISTRY["queue"], nodes=("n1",), rng=Random(0), **options)
         return workload.checkers["queue"].check(History(ops), UnlimitedBudget())
 
     allowed = check_queue()

@@ -1,0 +1,98 @@
+"""The `lock` workload, for a system that has the operations `acquire` and `release`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Any, Literal
+
+from msgspec import UNSET, Struct, UnsetType
+
+from weaklink.checker.workloads.mutex import MutexChecker
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Count, Duration, PositiveDuration
+from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import FAIL, OK, Op, ok
+from weaklink.workloads.register import FeedbackGenerator
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    RETRY_DELAY,
+    LockOpGenerator,
+    OpAdapter,
+    RecipeClientWrapper,
+    complete_ok,
+    propagate_failure,
+)
+
+RELEASE_RETRY_TIMEOUT = 5 * SECOND  # How long to retry a release that was never delivered.
+
+
+class MutexSettings(Struct, frozen=True):
+    """How long a client holds the lock, in nanoseconds."""
+
+    hold_time: Nanos
+
+
+class MutexClient(OpAdapter):
+    """A client that holds one lock at a time, and releases it with the token from its acquire."""
+
+    _token: Any = None
+
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
+        """Run an `acquire`, `work` or `release` operation."""
+        if op.f == "work":
+            yield RecipeSleep(self.settings.hold_time)
+            return ok(op)
+        if op.f == "acquire":
+            acquired: Op = yield SubOp("acquire", key=op.key)
+            if acquired.type == FAIL:
+                # Back off, so that the current holder gets a chance to release the lock.
+                yield RecipeSleep(2 * RETRY_DELAY)
+            self._token = acquired.value
+            return (
+                complete_ok(op, acquired.value, acquired)
+                if acquired.type == OK
+                else propagate_failure(op, acquired)
+            )
+        while True:
+            released: Op = yield SubOp("release", self._token, key=op.key)
+            if released.type == OK:
+                return complete_ok(op, self._token, released)
+            if released.code != "unavailable" or self.now > now + RELEASE_RETRY_TIMEOUT:
+                return propagate_failure(op, released)
+            yield RecipeSleep(RETRY_DELAY)
+
+
+class MutexOptions(WorkloadOptions):
+    """Acquire, hold and release locks, and check mutual exclusion.
+
+    Attributes:
+        keys: The number of locks.
+        hold_time: How long a client holds a lock.
+        lease: The time after which a lock expires, or `session` if it is released when its
+            holder's connection closes. By default a lock never expires.
+    """
+
+    keys: Count = 1
+    hold_time: Duration = 20 * MS
+    lease: Literal["session"] | PositiveDuration | UnsetType = UNSET
+
+
+def build_lock_workload(options: MutexOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of clients that take turns holding a lock."""
+    keys = numbered_keys(options.keys)
+    lease = options.lease if isinstance(options.lease, int) else None
+    source = LockOpGenerator(keys, ["work"], rng)
+    return Workload(
+        name="lock",
+        required_operations=frozenset({"acquire", "release"}),
+        generator=FeedbackGenerator(source, gen.to_generator(source)),
+        final_generator=gen.to_generator(source.next_final_release),
+        checkers={"lock": MutexChecker(lease, session_bound=options.lease == "session")},
+        wrap_client=RecipeClientWrapper(MutexClient, MutexSettings(options.hold_time)),
+        workload_operations=frozenset({"acquire", "release"}),
+        service_sequence=source.make_service_sequence(0 if options.lease == "session" else lease),
+        keys=len(keys),
+    )
