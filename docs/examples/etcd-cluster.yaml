@@ -1,9 +1,10 @@
 title: etcd keeps its guarantees while its members change
 system:
   packages: [etcd=3.4.16]
-  command: [etcd, --name, "{node}", --data-dir, "{data}", --initial-cluster, "{members}", --snapshot-count=100000,
+  command: [etcd, --name, "{node}", --data-dir, "{data}", --initial-cluster, "{members}", "--snapshot-count={snapshot_count}",
     --listen-client-urls, "http://{address}:{client}", --advertise-client-urls, "http://{address}:{client}",
     --listen-peer-urls, "http://{address}:{peer}", --initial-advertise-peer-urls, "http://{address}:{peer}"]
+  per_node: {snapshot_count: {default: 100000}}
   ports: [client, peer]
   peer_format: "{node}=http://{address}:{peer}"
   healthcheck: {get: /health}
@@ -52,7 +53,7 @@ matrix:
 fuzz:
   cluster_sizes: [3, 5]
   safe_settings:
-    --snapshot-count: {min: 10, max: 1000}
+    per_node.snapshot_count.default: {min: 10, max: 1000}
   tolerated_faults:
     - lose-unsynced
     - slow-disk

@@ -38,6 +38,7 @@ SYNONYMS = (
     SynonymEntry("replicas", "nodes instances count scale"),
     SynonymEntry("hosts", "nodes_file machines ssh"),
     SynonymEntry("system", "db database sut"),
+    SynonymEntry("system", "overrides settings", "as in `system: {name: raft, snapshot_every: 5}`"),
     SynonymEntry("workload", "generator load scenario"),
     SynonymEntry("test_count", "runs repeat repetitions iterations count trials seeds"),
     SynonymEntry("checkers", "check checks model"),

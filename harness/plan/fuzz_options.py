@@ -80,7 +80,8 @@ class FuzzOptions(Options):
     Attributes:
         tolerated_faults: More faults to generate, each as a name or with its limits.
         excluded_faults: The faults not to generate in any case, each with the reason.
-        safe_settings: The settings to vary, each with a list of values or `{min: ..., max: ...}`.
+        safe_settings: The settings to vary, by their path in `system`, each with a list of values
+            or `{min: ..., max: ...}`.
         cluster_sizes: The values of `nodes` to use.
     """
 

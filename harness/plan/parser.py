@@ -52,10 +52,11 @@ from weaklink.harness.plan.yaml_source import (
 
 PlanSource = Path | Mapping[str, Any]
 # The keys that affect how a system starts.
-_SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options", "overrides"}
+_SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options"}
 _ENVIRONMENT_VALUE = re.compile(
     r"(\.system(\.services\.[^.]+)?|\.nemesis(\.\d+)?\.to|\.workload)"
     r"\.(environment|variables|per_node)\..+"
+    r"|\.fuzz\.safe_settings\.(services\.[^.]+\.)?(environment|per_node)\..+\.\d+"
 )
 _VERSION_VALUE = re.compile(r"(\.system(\.services\.[^.]+\.\w+)?|\.nemesis(\.\d+)?\.to)\.version")
 

@@ -60,7 +60,6 @@ UNLIMITED_RATE = math.inf
 MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
 RESERVED_NAMES = ("current", "latest", "index.html", "failures.json", "README.md", "matrices")
-SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
 _YAML_STR_TAG = "tag:yaml.org,2002:str"
@@ -71,7 +70,6 @@ _OMITTED_IF_EMPTY = (
     "pinned_clients",
     "refusals",
     "limits",
-    "overrides",
     "secrets",
 )
 _OMITTED_IF_NONE = ("rate", "recovery_time")
@@ -191,13 +189,6 @@ def _parse_hosts(data: str | list[Any]) -> str | tuple[str, ...]:
     return addresses
 
 
-def _parse_setting(value: float | str) -> float | str:
-    """Check that a value in a plan's `overrides` is a number or a duration, and return it."""
-    if not re.fullmatch(SETTING_PATTERN, str(value)):
-        raise ValueError(f"expected a number, or a duration such as 300ms, got {value!r}")
-    return value
-
-
 def _parse_log_pattern(text: str) -> str:
     """Check that a log pattern is a valid, non-empty regular expression, and return it."""
     try:
@@ -270,14 +261,6 @@ _Hosts = Annotated[
             "examples": list(LOCAL_HOST_KINDS),
         },
         _parse_hosts,
-    ),
-]
-_Setting = Annotated[
-    int | float | str,
-    ScalarType(
-        "a number, or a duration such as 300ms",
-        {"type": ["number", "string"], "minimum": 0, "pattern": f"^{SETTING_PATTERN}$"},
-        _parse_setting,
     ),
 ]
 _LogPattern = Annotated[
@@ -431,7 +414,6 @@ class PlanDocument(Options, kw_only=False):
         logs: What nodes must not log.
         service_times: How long a simulated node takes to handle each kind of message.
         driver_options: Options of the driver, such as `latency` or `base_port`.
-        overrides: Other values for numeric settings of the system, by name.
         secrets: The environment variables to redact, besides those that look like secrets.
         fuzz: The faults, settings and cluster sizes that `weaklink fuzz` may use.
     """
@@ -465,7 +447,6 @@ class PlanDocument(Options, kw_only=False):
     logs: LogRules = LogRules()
     service_times: ServiceTimes = ServiceTimes()
     driver_options: Mapping[str, Any] = {}
-    overrides: Mapping[str, _Setting] = {}
     secrets: OneOrMany[str] = ()
     fuzz: FuzzOptions = NO_FUZZ_OPTIONS
 
@@ -599,8 +580,7 @@ class Plan(PlanDocument):
 
     def pins_setting(self, name: str) -> bool:
         """Return whether `fuzz` must not vary one of the system's settings."""
-        fields = (f"system.{name}", f"system.settings.{name}", f"system.environment.{name}")
-        return name in self.overrides or not self.pinned_fields.isdisjoint(fields)
+        return f"system.{name}" in self.pinned_fields
 
     @property
     def cell_labels(self) -> dict[str, str]:

@@ -73,9 +73,10 @@ def _load_target(name: str, overrides: PlanOverrides) -> BasePlans:
 
 
 def _pin_overrides(plan: Plan, overrides: PlanOverrides) -> Plan:
-    if plan.system.name in STATE_MACHINE_SYSTEMS:
-        return plan
+    """Keep a search from varying what `--set` assigns: for a bundled system, only its options."""
     fields = {assignment.partition("=")[0] for assignment in overrides.set_options}
+    if plan.system.name in STATE_MACHINE_SYSTEMS:
+        fields = {field for field in fields if field.startswith("system.")}
     return replace(plan, pinned_fields=plan.pinned_fields | fields)
 
 

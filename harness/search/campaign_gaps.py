@@ -22,7 +22,6 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.guarantee_plans import is_always_tolerated
-from weaklink.harness.search.random_plans.cluster_config import has_declared_settings
 from weaklink.harness.store.run_result import RunResult
 
 MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.
@@ -119,11 +118,8 @@ class BasePlanVerdicts:
         self._unknown = self._unknown or run
         checks = [check for check in run.results.values() if not check.accepted_reason]
         codes = {finding.code for check in checks for finding in check.findings}
-        if run.error:  # The program may reject guessed settings, but not those declared safe.
-            is_suspicious = has_declared_settings(ResolvedPlan(self._base))
-        else:
-            is_suspicious = not codes <= _EXPECTED_OF_RANDOM_PLANS
-        if is_suspicious:
+        # With an error, the program has rejected a setting or a size that was declared safe.
+        if run.error or not codes <= _EXPECTED_OF_RANDOM_PLANS:
             self._suspicious = self._suspicious or run
 
     def find_gaps(self) -> Sequence[Gap]:

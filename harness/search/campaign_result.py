@@ -15,14 +15,13 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.publishing.matrices import MatrixResult
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.signature import FailureSignature
 from weaklink.harness.store.triage import TriageReport
 
-RandomizedSettings = Mapping[str, SettingValue]  # Includes the node count, as "nodes".
+RandomizedSettings = Mapping[str, object]  # Includes the node count, as "nodes".
 
 
 class UnknownReason(Struct, frozen=True):

@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.store.run_result import RunResult
 
 R = TypeVar("R")
@@ -62,7 +61,7 @@ class FailureFound(SearchEvent, frozen=True):
 
     plan: Plan
     result: RunResult
-    settings: Mapping[str, SettingValue] = {}
+    settings: Mapping[str, object] = {}
 
 
 class CampaignProgress(SearchEvent, frozen=True):

@@ -17,7 +17,11 @@ from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import find_safe_settings, flatten_options
+from weaklink.harness.runner.building.safe_settings import (
+    change_settings,
+    find_safe_settings,
+    flatten_options,
+)
 from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.search.accepted_file import AcceptanceScope, get_acceptance_scope
 from weaklink.harness.search.random_plans.cluster_config import (
@@ -25,12 +29,12 @@ from weaklink.harness.search.random_plans.cluster_config import (
     can_resize_cluster,
     list_cluster_sizes,
 )
+from weaklink.harness.search.random_plans.system_settings import is_bundled, list_tuning_options
 from weaklink.harness.search.shrink import ShrinkResult
 from weaklink.harness.store import failure_db
 from weaklink.harness.store.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import MAX_EXAMPLES, FailureExample, FailureRecord
-from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 
 class FailedRuns(Struct):
@@ -112,8 +116,9 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
     This decides whether an earlier failure of `plan` is relevant to `plans`. An irrelevant failure
     may come from a seeded bug or an outdated expectation.
 
-    Each system option of `plan` must have the same value in at least one of `plans`. Different
-    options may match different plans, because `fuzz` mixes the options of its base plans.
+    Each system option of `plan` must have the same value in at least one of `plans`, unless `fuzz`
+    varies it. Different options may match different plans, because `fuzz` mixes the options of its
+    base plans.
     """
     system = effective_system(plan)
     same_system = [other for other in plans if effective_system(other).name == system.name]
@@ -129,6 +134,10 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
 
     options = [effective_system(other).options for other in same_system]
     names = {*system.options, *(name for other in options for name in other)}
+    if is_bundled(plan):
+        for name in list_tuning_options(ResolvedPlan(plan)):
+            if not any(other.pins_setting(name) for other in same_system):
+                names.discard(name)
     return all(
         any(other.get(name) == system.options.get(name) for other in options) for name in names
     )
@@ -136,7 +145,7 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
 
 def _is_declared_variation(plan: Plan, base: Plan) -> bool:
     """Return whether a plan's system differs from that of `base` only in what is declared safe."""
-    if base.system.name in STATE_MACHINE_SYSTEMS:
+    if is_bundled(base):
         return False
     if _guarantee_key(replace(plan, system=base.system, nodes=base.nodes)) != _guarantee_key(base):
         return False
@@ -146,10 +155,10 @@ def _is_declared_variation(plan: Plan, base: Plan) -> bool:
     resized = resolved.with_changes(nodes=plan.nodes)  # Some settings need several nodes.
     if resized.errors:
         return False
-    options = flatten_options(plan.system.options)
-    base_options = flatten_options(base.system.options)
-    fixed = {*options, *base_options} - find_safe_settings(resized).keys()
-    return all(options.get(name) == base_options.get(name) for name in fixed)
+    blanks = dict.fromkeys(find_safe_settings(resized))
+    options = change_settings(plan.system, blanks).options
+    base_options = change_settings(base.system, blanks).options
+    return flatten_options(options) == flatten_options(base_options)
 
 
 def _guarantee_key(plan: Plan) -> tuple[Any, ...]:

@@ -243,10 +243,9 @@ def _excuse_rejected_settings(
 ) -> RunResult:
     """Return `outcome`, with an error changed to unknown if random settings caused it.
 
-    `settings` are the values that the fuzzer chose for an external program's settings. A program
-    that fails to start or to serve requests with unusual settings does not have a bug, unless it
-    crashes. If it never works, or the settings were declared safe, the search has a gap. Errors of
-    the machine are never excused.
+    `settings` are the declared values that the fuzzer chose for an external program. A program that
+    fails to start or to serve requests with them does not have a bug, unless it crashes. The
+    declaration is then wrong, so the search has a gap. Errors of the machine are never excused.
     """
     if (
         outcome.error is None

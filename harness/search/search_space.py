@@ -15,9 +15,9 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.plan_builder import PlanBuilder, is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import (
+    change_settings,
     explain_invalid_setting,
     find_safe_settings,
-    make_setting_change,
 )
 from weaklink.harness.runner.building.workload_support import list_runnable_workloads
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
@@ -116,9 +116,9 @@ def list_searched_faults(base: ResolvedPlan) -> list[str]:
     variants = [base.with_changes(nodes=size) for size in list_cluster_sizes(base)] or [base]
     for name, values in find_safe_settings(base).items():
         if not isinstance(values, SettingRange) and "." not in name:  # It may enable a feature.
-            variants += [
-                base.with_changes(**make_setting_change(base, name, value)) for value in values
-            ]
+            for value in values:
+                system = change_settings(base.plan.system, {name: value})
+                variants.append(base.with_changes(system=system))
     names: list[str] = []
     for variant in variants:
         if variant.errors:

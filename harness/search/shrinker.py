@@ -76,6 +76,11 @@ from weaklink.harness.plan.schema import (
 )
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.safe_settings import (
+    change_settings,
+    flatten_options,
+    omit_settings,
+)
 from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
@@ -84,6 +89,11 @@ from weaklink.harness.search.random_plans.boundary_values import sample_low_thre
 from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,
+)
+from weaklink.harness.search.random_plans.system_settings import (
+    find_thresholds,
+    is_bundled,
+    list_tuning_options,
 )
 
 MIN_TIME_LIMIT = SECOND // 2
@@ -542,7 +552,8 @@ def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
             removals.append(f"{before - after} of {before} {noun}")
     options = set(original.driver_options) - {*shrunk_plan.driver_options, "schedule_depth"}
     options |= set(original.workload.options) - set(shrunk_plan.workload.options)
-    options |= set(original.overrides) - set(shrunk_plan.overrides)
+    system_options = flatten_options(original.system.options)
+    options |= set(system_options) - set(flatten_options(shrunk_plan.system.options))
     return (*removals, *(f"the option {name}" for name in sorted(options)))
 
 
@@ -618,9 +629,10 @@ def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
     shifted = _shift_times(replace(plan, nemesis=faults, ops=ops), -offset, WARMUP_TIME // 2)
     shifted = _enable_reseeding(_round_times(replace(shifted, time_limit=plan.time_limit - offset)))
-    overrides = {**plan.overrides, **sample_low_thresholds(_find_reachable_thresholds(run), rng)}
+    lowered = sample_low_thresholds(_find_reachable_thresholds(run), rng)
     if rng.random() < 0.6:
-        return replace(_duplicate_all_messages(shifted), overrides=overrides)
+        system = change_settings(plan.system, lowered)
+        return replace(_duplicate_all_messages(shifted), system=system)
     return shifted
 
 
@@ -637,21 +649,18 @@ def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     if ops:
         needed = _find_counterexample_ops(run)
         ops = tuple(op for index, op in enumerate(ops) if index in needed or rng.random() < 0.4)
-    return _enable_reseeding(replace(plan, overrides={**plan.overrides, **lowered}, ops=ops))
+    return _enable_reseeding(replace(plan, system=change_settings(plan.system, lowered), ops=ops))
 
 
 def _find_reachable_thresholds(run: FailingRun) -> dict[str, int]:
-    """Return the count settings, such as a snapshot interval, that the run may have reached.
+    """Return the thresholds, such as a snapshot interval, that the run may have reached.
 
     The result maps each setting that can still be lowered to its current value.
     """
-    settings = {**ResolvedPlan(run.plan).settings, **run.plan.overrides}
-    counts = {
-        name: value
-        for name, value in settings.items()
-        if isinstance(value, int) and value < 2 * run.op_count
-    }
-    return {name: counts[name] for name in sample_low_thresholds(counts, Random(0))}
+    if not is_bundled(run.plan):
+        return {}
+    thresholds = find_thresholds(ResolvedPlan(run.plan))
+    return {name: value for name, value in thresholds.items() if value < 2 * run.op_count}
 
 
 class _ProbabilisticDeletion:
@@ -824,8 +833,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
     """Yield variants of `plan` that are easier to read.
 
     They round times to milliseconds, use fewer keys, clients or nodes, or reset options to their
-    defaults. System options and non-fuzzable workload options are kept, because the guarantees may
-    depend on them.
+    defaults. The options of the system and the workload on which a guarantee may depend are kept.
     """
     workload = plan.workload
     fuzzable = sorted(workload.options.keys() & FUZZABLE_WORKLOAD_OPTIONS - {"keys"})
@@ -837,10 +845,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
         pinned_clients=PinnedClients(),
         concurrency=plan.concurrency - len(plan.pinned_clients),
     )
-    yield replace(plan, overrides={})
-    if len(plan.overrides) > 1:
-        for name in plan.overrides:
-            yield replace(plan, overrides=_omit_keys(plan.overrides, name))
+    yield from _generate_default_settings(plan)
     if _has_explicit_ops(plan):  # These options then have no effect.
         yield replace(
             plan,
@@ -856,6 +861,18 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
         yield replace(
             plan, workload=ComponentSpec(workload.name, _omit_keys(workload.options, name))
         )
+
+
+def _generate_default_settings(plan: Plan) -> Iterable[Plan]:
+    """Yield `plan` without all of its system's tuning options, and then without each one."""
+    written = flatten_options(plan.system.options)
+    if not written:
+        return
+    names = [name for name in list_tuning_options(ResolvedPlan(plan)) if name in written]
+    yield replace(plan, system=omit_settings(plan.system, names))
+    if len(names) > 1:
+        for name in names:
+            yield replace(plan, system=omit_settings(plan.system, [name]))
 
 
 def _generate_smaller_clusters(plan: Plan) -> Iterable[Plan]:

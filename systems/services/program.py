@@ -79,7 +79,6 @@ from weaklink.harness.drivers.live.hosts.capability_probe import python_path_var
 from weaklink.harness.drivers.live.hosts.child_env import add_package_paths
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
-from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.services import program_operations as operations
 from weaklink.systems.services.client_config import (
@@ -104,6 +103,7 @@ from weaklink.systems.services.program_operations import ProgramOperations, Step
 from weaklink.systems.services.program_options import HealthcheckOptions, ProgramOptions
 
 # A node listens on its ports only if one of these tells it their numbers.
+_SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar")
 _PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
 _FIRST_PORT = 7000
@@ -373,6 +373,9 @@ class ProgramSystem(ExternalSystem):
             return
         example = NodeAddress(self.nodes[0], "", dict.fromkeys(self._options.ports, 0))
         shared = {*self._placeholders.service_placeholders, "members", "each_member"}
+        for placeholder, values in self._options.per_node.items():
+            if values.keys() == {OTHER_NODES}:
+                shared.add(placeholder)
         per_node = [f"{{{name}}}" for name in set(self._placeholders.list_names(example)) - shared]
         for name, text in self._files.items():
             if any(placeholder in text for placeholder in per_node) and not re.search(
@@ -789,7 +792,7 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     ''
     """
     script = next((arg for arg in command[1:] if not arg.startswith("-")), "")
-    is_path = Path(script).suffix in SCRIPT_SUFFIXES and not re.search(r"[\s{]", script)
+    is_path = Path(script).suffix in _SCRIPT_SUFFIXES and not re.search(r"[\s{]", script)
     return script if is_path and script not in files and not os.path.isfile(script) else ""
 
 

@@ -190,9 +190,9 @@ def _format_unknown_reason(reason: UnknownReason) -> str:
 def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
     """Format the randomized settings that all `runs` have in common, with the values they took.
 
-    >>> runs = [{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}]
+    >>> runs = [{"batch": 8, "nodes": 2, "ping": "9ms"}, {"batch": 2, "nodes": 2}]
     >>> _format_common_settings(runs)
-    '--batch 8 or 2, nodes 2'
+    'batch 8 or 2, nodes 2'
     """
     names = [name for name in runs[0] if all(name in run for run in runs)]
     values = {name: list(dict.fromkeys(str(run[name]) for run in runs)) for name in names}

@@ -42,7 +42,6 @@ from weaklink.harness.contracts.targets import is_node_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
-from weaklink.harness.plan.tunables import override_settings
 from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.runner.building.seeded_bugs import (
     inject_workload_bug,
@@ -227,18 +226,11 @@ def system_spec(
 ) -> SystemSpec:
     """Return the name, node count and final options with which to construct a plan's system.
 
-    The options come from three sources. In increasing order of precedence, these are `workload`,
-    the plan's system options, and the plan's `overrides`. Applying `overrides` to a user-defined
-    system imports that system's code. `system` is the effective system, if it is known.
+    The plan's system options take precedence over those that `workload` passes on. `system` is the
+    effective system, if it is known.
     """
     system = system or effective_system(plan)
     options = {**(workload.system_options if workload else {}), **system.options}
-    if plan.overrides:
-        options = {
-            **override_settings(
-                system.name, options, partial(system_defaults, plan), plan.overrides
-            )
-        }
     workload_options = plan.workload.options if get_system_traits(system.name).has_services else {}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
 

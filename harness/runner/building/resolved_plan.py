@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
-from functools import cached_property, partial
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink import systems
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, format_path
+from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import System, is_import_path, node_names
@@ -22,12 +22,10 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_service_prefix
-from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
-from weaklink.harness.runner.building import components, validation
+from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.declared_faults import add_plan_faults
 from weaklink.harness.runner.building.seeded_bugs import without_bug
-from weaklink.harness.runner.building.system_config import effective_system, path_in_plan
+from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.runner.building.workload_builder import create_workload_builder, try_build
 
 _SystemBuilder = Callable[[SystemSpec], System]
@@ -98,7 +96,6 @@ class ResolvedPlan:
         self.traits = systems.get_system_traits(self._effective.name)
         self.unbound_system = self._build_system() if system_only else self._resolve()
         if self.unbound_system:
-            self._check_overrides()
             self._apply_isolation_level()
         if self.valid_system and self.valid_workload:
             self.valid_workload = self.valid_workload.for_system(self.valid_system.supports)
@@ -147,38 +144,6 @@ class ResolvedPlan:
             return self.unbound_system.services
         names = self.traits.list_declared_services(self._effective.options)
         return None if names is None else {name: [f"{name}1"] for name in names}
-
-    @cached_property
-    def settings(self) -> Mapping[str, SettingValue]:
-        """The system's numeric settings that the plan's `overrides` may change.
-
-        Each has its value before any overrides. The settings that the workload controls are
-        omitted. So are names from an environment variable, because they may be part of a secret.
-        """
-        plan = self.plan
-        system = self._effective
-        all_settings = find_settings(
-            system.name, system.options, partial(components.system_defaults, plan)
-        )
-        controlled = self.workload.system_options
-        secrets = [
-            value
-            for (_, text), template in plan.variables.items()
-            for _, value in extract_variable_values(text, template)
-            if value not in template and not value.isdigit()
-        ]
-
-        def is_secret(name: str) -> bool:
-            return any(
-                name in secret or (len(secret) >= MIN_SECRET_LENGTH and secret in name)
-                for secret in secrets
-            )
-
-        return {
-            name: value
-            for name, value in all_settings.items()
-            if name not in controlled and not is_secret(strip_service_prefix(name))
-        }
 
     def may_build(self, name: str) -> bool:
         """Return whether the named component is built in, or importing user code is allowed."""
@@ -230,11 +195,19 @@ class ResolvedPlan:
         Return None if the system cannot be built. Each error is recorded under the plan key that
         caused it.
 
-        If an override, the `bug` option or a workload option caused the error, the system is built
-        again without that setting. The rest of the plan can then still be validated.
+        If the `bug` option or a workload option caused the error, the system is built again without
+        that option. The rest of the plan can then still be validated.
         """
         plan = self._buildable_plan
-        system, errors = self._try_build_system(build, plan, workload)
+        errors: Sequence[OptionError]
+        try:
+            self.spec = components.system_spec(plan, workload, self._effective)
+            return build(self.spec)
+        except OptionErrors as invalid:
+            errors = invalid.errors
+        except WeaklinkError as failure:
+            errors = [OptionError((), str(failure))]
+
         system_options = self._effective.options
         forwarded = (
             workload.system_options.keys() - system_options.keys() if workload else set[str]()
@@ -247,24 +220,17 @@ class ResolvedPlan:
             if key in forwarded:
                 self.errors.append(_relocate_forwarded_error(plan, error))
                 buildable_workload = None
-            elif name := self._find_responsible_override(build, plan, workload, error):
-                path = path_in_plan(plan, ("system", *error.path))
-                prefix = "" if path[-1] == strip_service_prefix(name) else f"{format_path(path)}: "
-                self.errors.append(
-                    OptionError(("overrides", name), prefix + error.message, error.code)
-                )
-                buildable = _without_override(buildable, name)
             elif key == "bug" and "bug" in plan.system.options:
                 self.errors += error.with_path_prefix("system").errors
                 buildable = replace(buildable, system=without_bug(buildable.system))
             else:
                 unexplained.append(error)
-        if errors and not unexplained:
+        if not unexplained:
             self._buildable_plan = buildable
             self._effective = effective_system(buildable)
             return self._create_system(build, buildable_workload)
         self.errors += OptionErrors(unexplained).with_path_prefix("system").errors
-        return system
+        return None
 
     def _apply_isolation_level(self) -> None:
         """Make a transaction workload check the system's level, unless the plan names one."""
@@ -276,50 +242,6 @@ class ResolvedPlan:
             spec = replace(spec, options={**spec.options, "level": level})
             plan = replace(self.plan, workload=spec)
             self.valid_workload = components.create_workload(plan, self.nodes)
-
-    def _check_overrides(self) -> None:
-        """Record errors for unknown settings or wrong types in the plan's `overrides` section."""
-        plan = self.plan
-        if plan.overrides and self.valid_workload:
-            errors = list(validation.check_overrides(plan, self.settings))
-            paths = {error.path for error in errors}  # The system may have rejected them too.
-            self.errors = [earlier for earlier in self.errors if earlier.path not in paths] + errors
-
-    def _try_build_system(
-        self, build: _SystemBuilder, plan: Plan, workload: Workload | None
-    ) -> tuple[System | None, Sequence[OptionError]]:
-        """Construct the plan's system, and return `(system, ())`, or `(None, errors)` on failure.
-
-        The paths of the errors are relative to the plan's `system` section.
-        """
-        try:
-            self.spec = components.system_spec(plan, workload, self._effective)
-            return build(self.spec), ()
-        except OptionErrors as error:
-            return None, error.errors
-        except WeaklinkError as error:
-            return None, [OptionError((), str(error))]
-
-    def _find_responsible_override(
-        self, build: _SystemBuilder, plan: Plan, workload: Workload | None, error: OptionError
-    ) -> str | None:
-        """Return the key in the plan's `overrides` that causes `error`, or None if none does.
-
-        The system is rebuilt without each override in turn, until the error disappears.
-        """
-        for name in sorted(
-            plan.overrides, key=lambda name: strip_service_prefix(name) not in error.path
-        ):
-            _, remaining = self._try_build_system(build, _without_override(plan, name), workload)
-            if str(error) not in map(str, remaining):
-                return name
-        return None
-
-
-def _without_override(plan: Plan, name: str) -> Plan:
-    return replace(
-        plan, overrides={key: value for key, value in plan.overrides.items() if key != name}
-    )
 
 
 def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:

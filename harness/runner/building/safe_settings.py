@@ -1,13 +1,13 @@
 """Find, set and validate the settings and cluster sizes that a plan or its system declares safe.
 
-A setting's name is one that `overrides` accepts, an option of the system, or "OPTION.KEY" for an
-entry of an option such as `settings` or `environment`.
+A setting is named by its path below the plan's `system`, such as "snapshot_every",
+"environment.MODE" or "services.api.replicas".
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any
 
 from weaklink.harness.base.errors import suggest_spelling
@@ -19,9 +19,10 @@ from weaklink.harness.contracts.fault_tolerance import (
 )
 from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
 from weaklink.harness.plan.fuzz_options import NO_FUZZ_OPTIONS
-from weaklink.harness.plan.schema import SETTING_PATTERN, ComponentSpec
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.systems import get_system_traits
+from weaklink.harness.runner.building.system_config import without_path
+from weaklink.systems import EXTERNAL_SYSTEMS, get_system_traits
 
 
 def flatten_options(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -33,14 +34,15 @@ def flatten_options(options: Mapping[str, Any]) -> dict[str, Any]:
     flat = {}
     for option, value in options.items():
         if isinstance(value, Mapping):
-            flat.update({f"{option}.{key}": entry for key, entry in value.items()})
+            for key, entry in flatten_options(value).items():
+                flat[f"{option}.{key}"] = entry
         else:
             flat[option] = value
     return flat
 
 
 def find_safe_settings(base: ResolvedPlan) -> dict[str, SafeValues]:
-    """Return the declared settings that a search may vary in a base plan of a program or database.
+    """Return the declared settings that a search may vary in a base plan.
 
     An option that the plan sets keeps its value, unless the plan itself declares it safe.
     """
@@ -52,34 +54,89 @@ def find_safe_settings(base: ResolvedPlan) -> dict[str, SafeValues]:
     return {name: values for name, values in settings.items() if not plan.pins_setting(name)}
 
 
-def make_setting_change(current: ResolvedPlan, name: str, value: Any) -> dict[str, Any]:
-    """Return the fields of the plan that must change to give a setting this value."""
-    plan = current.plan
-    if name in current.settings and re.fullmatch(SETTING_PATTERN, str(value)):
-        return {"overrides": {**plan.overrides, name: value}}
-    options = dict(plan.system.options)
-    option, _, key = name.partition(".")
-    entries = options.get(option, {})
-    if key and isinstance(entries, Mapping):
-        options[option] = {**entries, key: value}
-    else:
-        options[name] = value
-    return {"system": ComponentSpec(plan.system.name, options)}
+def change_settings(system: ComponentSpec, values: Mapping[str, Any]) -> ComponentSpec:
+    """Return a plan's `system` with new values for some settings, which are given by name.
+
+    >>> services = ComponentSpec("services", {"services": {"db": "etcd"}})
+    >>> change_settings(services, {"services.db.etcd.settings.log.size": 5}).options
+    {'services': {'db': {'etcd': {'settings': {'log.size': 5}}}}}
+    """
+    options = system.options
+    for name, value in values.items():
+        options = _replace_at_path(options, _split_setting_name(name), value)
+    return ComponentSpec(system.name, options)
+
+
+def omit_settings(system: ComponentSpec, names: Iterable[str]) -> ComponentSpec:
+    """Return a plan's `system` without some of the settings that it has, so that defaults apply."""
+    options = system.options
+    for name in names:
+        options = without_path(options, _split_setting_name(name))
+    return ComponentSpec(system.name, options)
+
+
+def _split_setting_name(name: str) -> list[str]:
+    """Return the keys that lead to a setting. The key of an entry in an option may contain dots."""
+    parts = name.split(".")
+    option_index = 0
+    if parts[0] == "services" and len(parts) > 3:
+        option_index = 3 if parts[2] in EXTERNAL_SYSTEMS else 2
+    elif parts[0] == "services":
+        return parts
+    if parts[option_index] == "per_node":
+        return parts
+    return name.split(".", option_index + 1)
+
+
+def _replace_at_path(data: Any, path: Sequence[str], value: Any) -> dict[str, Any]:
+    """Return a copy of nested mappings with `value` at `path`. Missing mappings are created."""
+    if isinstance(data, str):  # A database service is given by its name alone.
+        data = {data: {}}
+    entries = dict(data) if isinstance(data, Mapping) else {}
+    key, *rest = path
+    entries[key] = _replace_at_path(entries.get(key), rest, value) if rest else value
+    return entries
 
 
 def explain_invalid_setting(base: ResolvedPlan, name: str, values: SafeValues) -> str:
     """Return why the system rejects one of a setting's values, or "" if it accepts them all."""
+    system = base.plan.system
+    if problem := _explain_unknown_owner(system.options, _split_setting_name(name)):
+        return problem
     if isinstance(values, SettingRange):
         values = (values.min, values.max)
     for value in values:
-        for error in base.with_changes(**make_setting_change(base, name, value)).errors:
-            if error.code is not OptionCode.UNKNOWN_KEY:
-                return error.message
-            if name in base.settings:
-                return f"expected a value such as {base.settings[name]}, got {value!r}"
-            hint = suggest_spelling(name, set(base.settings)) if base.settings else error.message
-            return f"the system has no setting {name!r}: {hint}"
+        for error in base.with_changes(system=change_settings(system, {name: value})).errors:
+            if error.code is OptionCode.UNKNOWN_KEY:
+                return _explain_unknown_option(base.plan, name, error)
+            return error.message
     return ""
+
+
+def _explain_unknown_owner(options: Any, path: Sequence[str]) -> str:
+    """Return an error message if `path` names a service or a placeholder that the plan lacks.
+
+    A value for it would define a new one, which nothing uses.
+    """
+    for key, next_key in pairwise(path):
+        options = options.get(key, {}) if isinstance(options, Mapping) else {}
+        if key in ("services", "per_node") and next_key not in (options or ()):
+            hint = f": {suggest_spelling(next_key, options)}" if options else ""
+            return f"the system's `{key}` has no entry {next_key!r}{hint}"
+    return ""
+
+
+def _explain_unknown_option(plan: Plan, name: str, error: OptionError) -> str:
+    message = f"the system has no option {name!r}"
+    if plan.system.name not in (PROGRAM, SERVICES):
+        return f"{message}: {error.message.removeprefix('unknown key: ')}"
+    hint = (
+        "to vary a value in a command or a file, write a placeholder there, define it in "
+        "`per_node`, and declare `per_node.NAME.default`"
+    )
+    if plan.system.name == SERVICES:
+        hint += "; a setting of a service starts with `services.SERVICE.`"
+    return f"{message}: {hint}"
 
 
 def check_fuzz_options(resolved: ResolvedPlan) -> Iterator[OptionError]:
@@ -103,7 +160,7 @@ def check_fuzz_options(resolved: ResolvedPlan) -> Iterator[OptionError]:
         if problem := explain_invalid_setting(resolved, name, values):
             yield OptionError(("fuzz", "safe_settings", name), problem)
     if options.cluster_sizes and get_system_traits(resolved.plan.system.name).has_services:
-        message = "each service has its own size; list `SERVICE replicas` in `safe_settings`"
+        message = "each service has its own size; list `services.NAME.replicas` in `safe_settings`"
         yield OptionError(("fuzz", "cluster_sizes"), message, OptionCode.CONFLICT)
         return
     for size in options.cluster_sizes:

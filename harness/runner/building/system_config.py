@@ -6,7 +6,7 @@ system. A single program or database runs as one service if the plan `needs_serv
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.options import (
@@ -25,8 +25,9 @@ from weaklink.harness.plan.schema import (
     LogRules,
     Plan,
 )
-from weaklink.harness.plan.tunables import REPLICAS
 from weaklink.systems import EXTERNAL_SYSTEMS, SystemTraits, get_system_traits
+
+REPLICAS = "replicas"  # The option of a service that sets its number of nodes.
 
 
 def runs_as_service(plan: Plan) -> bool:
@@ -47,7 +48,7 @@ def effective_system(plan: Plan) -> ComponentSpec:
     name = plan.system.name
     options = plan.system.options
     for path, _ in _log_sections(plan.system):
-        options = _without_path(options, path)
+        options = without_path(options, path)
     if not runs_as_service(plan):
         return ComponentSpec(name, options)
     service = {**(options if name == PROGRAM else {name: options}), REPLICAS: plan.nodes}
@@ -147,10 +148,10 @@ def _log_sections(system: ComponentSpec) -> Iterator[tuple[tuple[str, ...], Any]
             yield (*path, "logs"), holder["logs"]
 
 
-def _without_path(options: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
+def without_path(options: Mapping[str, Any], path: Sequence[str]) -> Mapping[str, Any]:
     """Return a copy of nested options without the key at `path`."""
     first = path[0]
     rest = path[1:]
     if rest:
-        return {**options, first: _without_path(options[first], rest)}
+        return {**options, first: without_path(options[first], rest)}
     return {key: value for key, value in options.items() if key != first}

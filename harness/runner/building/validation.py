@@ -271,21 +271,6 @@ def _check_arguments(path: OptionPath, op: ScheduledOp) -> Iterator[OptionError]
         yield OptionError((*path, "value"), message)
 
 
-def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[OptionError]:
-    """Yield an error for each entry of the plan's `overrides` with an unknown name or wrong type.
-
-    `settings` has the system's overridable settings with their current values.
-    """
-    for name, value in plan.overrides.items():
-        if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
-            message = f"expected a number such as {settings[name]}, got {value!r}"
-            yield OptionError(("overrides", name), message, OptionCode.WRONG_TYPE)
-        if name not in settings:
-            hint = suggest_spelling(name, set(settings)) if settings else "it has none"
-            message = f"the system has no setting {name!r}: {hint}"
-            yield OptionError(("overrides", name), message, OptionCode.UNKNOWN_NAME)
-
-
 def check_fault(
     path: OptionPath, fault: ComponentSpec, package: NemesisPackage, system: System
 ) -> Iterator[OptionError]:

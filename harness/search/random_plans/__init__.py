@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
 from random import Random
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -26,7 +27,6 @@ from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids, is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import DEFAULT_RATE, NO_THRESHOLDS, ComponentSpec, Plan
-from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import flatten_options
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
@@ -260,10 +260,10 @@ def is_paced_by_measurement(plan: Plan) -> bool:
     return not plan.driver.deterministic and plan.kind == STANDARD_KIND
 
 
-def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, SettingValue]:
+def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Any]:
     """Return the settings that the fuzzer changed when it generated `plan` from one of `plans`.
 
-    The result maps "nodes" and the names of overridden settings to their new values.
+    The result maps "nodes" and the names of settings to their new values.
     """
     values = _list_setting_values(plan)
     bases = [base for base in plans if plan.name == _generated_plan_name(base)] or [plan]
@@ -275,10 +275,8 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Setting
     }
 
 
-def _list_setting_values(plan: Plan) -> dict[str, SettingValue]:
-    is_bundled = plan.system.name in STATE_MACHINE_SYSTEMS
-    options = {} if is_bundled else flatten_options(plan.system.options)
-    return {"nodes": plan.nodes, **options, **plan.overrides}
+def _list_setting_values(plan: Plan) -> dict[str, Any]:
+    return {"nodes": plan.nodes, **flatten_options(plan.system.options)}
 
 
 def _generated_plan_name(base: Plan) -> str:
@@ -339,9 +337,7 @@ def _keep_base_faults(
     current: ResolvedPlan, base: Plan, probability: float, rng: Random
 ) -> ResolvedPlan:
     plan = current.plan
-    has_base_cluster = (
-        plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
-    )
+    has_base_cluster = plan.system == base.system and plan.nodes >= base.nodes
     tolerated = find_tolerated_faults(current.system, base.nemesis)
     kept = [
         fault

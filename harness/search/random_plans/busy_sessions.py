@@ -14,7 +14,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import format_ms
-from weaklink.harness.search.random_plans.cluster_config import try_changes
+from weaklink.harness.search.random_plans.cluster_config import try_settings
 
 MAX_TIME_LIMIT = 10 * SECOND
 
@@ -56,10 +56,10 @@ def make_sessions_busy(current: ResolvedPlan, rng: Random) -> ResolvedPlan:
         "loss": rng.choice((0.25, 0.3, 0.4)),
         "at": format_ms(time_limit / MS / 4),
     }
-    return try_changes(
+    return try_settings(
         current,
+        timeouts,
         workload=ComponentSpec(plan.workload.name, {**plan.workload.options, **mix}),
-        overrides={**timeouts, **plan.overrides},
         nemesis=(ComponentSpec("packet", loss),),
         concurrency=sessions * pipeline,
         rate=rng.randint(100, 150),

@@ -21,20 +21,26 @@ from weaklink.harness.plan.schema import (
     PinnedClients,
     Plan,
 )
-from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
 from weaklink.harness.runner.building.components import system_defaults
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import (
+    change_settings,
     find_safe_settings,
     flatten_options,
-    make_setting_change,
 )
 from weaklink.harness.runner.building.system_config import effective_traits
 from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.rotation import rotate_over_plans
+from weaklink.harness.search.random_plans.system_settings import (
+    find_durations,
+    find_thresholds,
+    get_system_options,
+    is_bundled,
+    list_all_durations,
+)
 
 MAX_DURATION_ATTEMPTS = 20  # Attempts to sample durations that the system accepts.
 # Three nodes are the fewest that can fail over, so any two faults among them interact.
@@ -79,6 +85,18 @@ def try_changes(current: ResolvedPlan, **changes: Any) -> ResolvedPlan:
     return variant if is_runnable(variant) else current
 
 
+def try_settings(current: ResolvedPlan, values: Mapping[str, Any], **changes: Any) -> ResolvedPlan:
+    """Return the plan with other values for those settings that are not pinned, as `try_changes`.
+
+    `changes` are other fields of the plan to change at the same time.
+    """
+    plan = current.plan
+    unpinned = {name: value for name, value in values.items() if not plan.pins_setting(name)}
+    if unpinned:
+        changes["system"] = change_settings(plan.system, unpinned)
+    return try_changes(current, **changes) if changes else current
+
+
 def can_resize_cluster(plan: Plan) -> bool:
     """Return whether the fuzzer may safely change the number of nodes in `plan`.
 
@@ -86,7 +104,8 @@ def can_resize_cluster(plan: Plan) -> bool:
     also no for a system of several services, because each service sets its own replica count.
     """
     if is_import_path(plan.system.name) and not plan.system.options:  # Defaults still apply.
-        return not boundary_values.may_have_node_count(ResolvedPlan(plan).settings, plan.nodes)
+        defaults = system_defaults(plan, plan.system.name).values()
+        return not any(type(value) is int and 1 <= value <= plan.nodes for value in defaults)
     return not effective_traits(plan).has_services and not is_import_path(plan.system.name)
 
 
@@ -114,19 +133,17 @@ def list_cluster_sizes(base: ResolvedPlan) -> Sequence[int]:
 def list_fuzzable_settings(plan: Plan) -> list[str]:
     """Return the names of the settings that the fuzzer may change for this base plan."""
     resolved = ResolvedPlan(plan)
-    if has_declared_settings(resolved):
-        return list(find_safe_settings(resolved))
-    constants = resolved.system.capabilities.safe_settings
-    names = [
-        name for name in boundary_values.list_fuzzable(resolved.settings) if name not in constants
-    ]
-    if resolved.driver is DriverKind.SIM:
-        names += constants
+    names: list[str] = []
+    if is_bundled(plan):
+        names += _find_undeclared_thresholds(resolved)
+        names += boundary_values.omit_harness_timeouts(find_durations(resolved))
+    if resolved.driver is DriverKind.SIM or isinstance(resolved.system, ExternalSystem):
+        names += find_safe_settings(resolved)
     return [name for name in names if not plan.pins_setting(name)]
 
 
-def has_declared_settings(current: ResolvedPlan) -> bool:
-    """Return whether a declaration replaces the guessing of a program's settings by their names."""
+def _has_declared_settings(current: ResolvedPlan) -> bool:
+    """Return whether the system is a program or a database with settings to take turns among."""
     if not isinstance(current.system, ExternalSystem):
         return False
     return bool(current.plan.fuzz.safe_settings or current.system.capabilities.safe_settings)
@@ -147,7 +164,7 @@ def _rotate_safe_settings(
         values = (None, *boundary_values.sample_safe_values(declared, rng))
         value = rotate_over_plans(name, values, current.plan.seed, len(plans))
         if value is not None:
-            current = try_changes(current, **make_setting_change(current, name, value))
+            current = try_settings(current, {name: value})
     return current
 
 
@@ -180,49 +197,31 @@ def _rotate_workload_shape(
 def _vary_node_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
     """Return the plan with a different number of nodes, preferring small clusters.
 
-    Only state machine systems may grow or have a single node. External programs may only shrink:
-    their quorums then overlap more, which is safe, whereas with more nodes they might not overlap.
+    A program's command may depend on its number of nodes, so it changes only to declared sizes.
     """
-    plan = current.plan
     system = current.system
-    if not isinstance(system, ExternalSystem) and can_resize_cluster(plan):
-        replicas = rng.choice(REPLICA_COUNTS)
-        shards = system.capabilities.shards or 1
-        if shards > 1:
-            return try_changes(current, nodes=rng.randint(shards + 1, shards * MAX_SHARD_REPLICAS))
-        return try_changes(current, nodes=replicas)
-
-    settings = current.settings
-    has_services = current.traits.has_services
-    sizes = {
-        name: value
-        for name, value in settings.items()
-        if has_services and strip_service_prefix(name) == REPLICAS
-    }
-    others = {name: value for name, value in settings.items() if name not in sizes}
-    if is_import_path(plan.system.name):
+    if isinstance(system, ExternalSystem) or not can_resize_cluster(current.plan):
         return current
-    if boundary_values.may_have_node_count(others, max([plan.nodes, *sizes.values()])):
-        return current
-    if not system.services:
-        return try_changes(current, nodes=min(plan.nodes, boundary_values.MIN_CLUSTER_SIZE))
-    smallest = {
-        name: boundary_values.MIN_CLUSTER_SIZE
-        for name, size in sizes.items()
-        if int(size) > boundary_values.MIN_CLUSTER_SIZE
-    }
-    return _add_overrides(current, smallest)
+    replicas = rng.choice(REPLICA_COUNTS)
+    shards = system.capabilities.shards or 1
+    if shards > 1:
+        return try_changes(current, nodes=rng.randint(shards + 1, shards * MAX_SHARD_REPLICAS))
+    return try_changes(current, nodes=replicas)
 
 
 def _vary_thresholds(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
-    """Return the plan with random low values for count limits, such as a log size.
+    """Return the plan with random low values for a bundled system's thresholds.
 
-    A low limit makes a rare event, such as a snapshot, happen within a short run. `plans` is
+    A low threshold makes a rare event, such as a snapshot, happen within a short run. `plans` is
     unused.
     """
-    constants = current.system.capabilities.safe_settings
-    settings = {name: value for name, value in current.settings.items() if name not in constants}
-    return _add_overrides(current, boundary_values.sample_low_thresholds(settings, rng))
+    thresholds = _find_undeclared_thresholds(current)
+    return try_settings(current, boundary_values.sample_low_thresholds(thresholds, rng))
+
+
+def _find_undeclared_thresholds(current: ResolvedPlan) -> dict[str, int]:
+    declared = current.system.capabilities.safe_settings
+    return {name: value for name, value in find_thresholds(current).items() if name not in declared}
 
 
 def _vary_safe_settings(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
@@ -231,43 +230,30 @@ def _vary_safe_settings(current: ResolvedPlan, plans: Sequence[Plan], rng: Rando
     FoundationDB randomizes its tuning parameters in the same way (Zhou et al., SIGMOD 2021,
     section 4).
     """
-    constants = current.system.capabilities.safe_settings
     chosen = {
         name: rng.choice(boundary_values.sample_safe_values(values, rng))
-        for name, values in constants.items()
+        for name, values in find_safe_settings(current).items()
         if rng.random() < 0.5
     }
-    return _add_overrides(current, chosen)
+    return try_settings(current, chosen)
 
 
 def _vary_durations(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
-    """Randomize the system's durations.
+    """Randomize a bundled system's durations.
 
-    Simulated bundled systems reject unsafe combinations, so their durations may change a lot. Other
-    systems get only small changes.
+    It rejects unsafe combinations, so in a simulation its durations may change a lot. A live run
+    gets only small changes.
     """
     plan = current.plan
-    system = plan.system.name
-    settings = current.settings
-    is_bundled = not (isinstance(current.system, ExternalSystem) or is_import_path(system))
-    if not is_bundled or not plan.driver.deterministic:
-        return _add_overrides(current, boundary_values.perturb_durations(settings, rng))
-    candidates = (
-        current.with_changes(
-            overrides={**boundary_values.resample_durations(settings, rng), **plan.overrides}
-        )
-        for _ in range(MAX_DURATION_ATTEMPTS)
-    )
-    return next((candidate for candidate in candidates if is_runnable(candidate)), current)
-
-
-def _add_overrides(current: ResolvedPlan, overrides: Mapping[str, Any]) -> ResolvedPlan:
-    """Add `overrides` to the plan, giving precedence to those that it already has."""
-    plan = current.plan
-    overrides = {name: value for name, value in overrides.items() if not plan.pins_setting(name)}
-    if not overrides:
-        return current
-    return try_changes(current, overrides={**overrides, **current.plan.overrides})
+    durations = find_durations(current) if is_bundled(plan) else {}
+    if not is_bundled(plan) or not plan.driver.deterministic:
+        return try_settings(current, boundary_values.perturb_durations(durations, rng))
+    for _ in range(MAX_DURATION_ATTEMPTS):
+        values = boundary_values.resample_durations(durations, rng)
+        variant = try_settings(current, values)
+        if variant is not current or not values:
+            return variant
+    return current
 
 
 def _add_pinned_clients(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
@@ -438,11 +424,10 @@ def _vary_driver_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
     Clock drift stays within what a bundled system's `drift` setting tolerates.
     """
     plan = current.plan
-    settings = {**current.settings, **plan.overrides}
     skew = serialize_duration(round(log_uniform(rng, 100, 10_000)) * MS)
     options: dict[str, Any] = {}
     if not is_import_path(plan.system.name):
-        max_drift = float(settings.get("drift", 0))  # Between two clocks.
+        max_drift = float(get_system_options(current).get("drift", 0))  # Between two clocks.
         options = {
             "clock_drift": floor(1000 * max_drift / (2 + max_drift)) / 1000,
             "clock_skew": skew,
@@ -450,7 +435,7 @@ def _vary_driver_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
     options["check_every"] = 20
     options["resume_order"] = rng.choice(("messages-first", "messages-first", "timers-first"))
 
-    shortest = min([SECOND, *boundary_values.find_system_durations(plan, settings)]) / US
+    shortest = min([SECOND, *list_all_durations(current)]) / US
     healthy_us = _find_longest_healthy_delay(current) / US
     # A disk must be able to serve all clients within the system's shortest duration.
     for name, max_us in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
@@ -544,7 +529,7 @@ def _select_variations(base: ResolvedPlan) -> dict[ConfigVariation, float]:
     if list_cluster_sizes(base):
         rotations.append(_rotate_cluster_size)
         replaced.append(_vary_node_count)
-    if has_declared_settings(base):
+    if _has_declared_settings(base):
         rotations.append(_rotate_safe_settings)
         replaced += [_vary_thresholds, _vary_durations]
     has_custom_workload = base.plan.kind != STANDARD_KIND or is_import_path(base.plan.workload.name)

@@ -32,6 +32,7 @@ from weaklink.harness.search.random_plans.follow_up_faults import (
     FollowUpSampler,
     estimate_failover_ms,
 )
+from weaklink.harness.search.random_plans.system_settings import list_all_durations
 from weaklink.harness.search.random_plans.tolerated_faults import (
     RECONFIGURATIONS,
     find_tolerated_faults,
@@ -72,8 +73,7 @@ class FaultSampler:
         self._system = system
         self._is_live = not plan.driver.deterministic
         self._duration_range_ms = FAULT_DURATIONS_MS[resolved.driver]
-        times = boundary_values.find_system_durations(plan, {**resolved.settings, **plan.overrides})
-        self._system_durations_ms = [time / MS for time in times]
+        self._system_durations_ms = [time / MS for time in list_all_durations(resolved)]
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
         self._schedule_modes = ["interval", "at", "trigger"]

@@ -22,6 +22,7 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.fault_chains import CHAIN_FAULTS, ChainSampler
+from weaklink.harness.search.random_plans.system_settings import find_durations, list_all_durations
 from weaklink.harness.search.random_plans.tolerated_faults import (
     RECONFIGURATIONS,
     find_tolerated_faults,
@@ -67,9 +68,7 @@ class FollowUpSampler:
         self._failover = failover or max(
             estimate_failover_ms(resolved), self._time_limit / MAX_FAILOVERS
         )
-        settings = {**resolved.settings, **resolved.plan.overrides}
-        timeouts = boundary_values.find_system_durations(resolved.plan, settings)
-        self._timeouts = [time / MS for time in timeouts]
+        self._timeouts = [time / MS for time in list_all_durations(resolved)]
         self._start = 0.0  # The start of the current episode.
         self._outage = 0.0  # The duration of its first fault.
         self._declared = sorted(system.capabilities.tolerated_faults)
@@ -407,11 +406,8 @@ class FollowUpSampler:
 
 def estimate_failover_ms(resolved: ResolvedPlan) -> float:
     """Return the longest plausible timeout for the failure of a node, in milliseconds."""
-    settings = {
-        name: value
-        for name, value in {**resolved.settings, **resolved.plan.overrides}.items()
-        if name not in boundary_values.HARNESS_TIMEOUTS and "session" not in name  # Of clients.
-    }
+    durations = boundary_values.omit_harness_timeouts(find_durations(resolved))
+    # A session's timeout concerns the failure of a client.
+    times = (time / MS for name, time in durations.items() if "session" not in name)
     low, high = FAILOVER_RANGE_MS
-    times = (time / MS for time in boundary_values.find_system_durations(resolved.plan, settings))
     return max((time for time in times if low <= time <= high), default=DEFAULT_FAILOVER_MS)

@@ -16,12 +16,12 @@ from msgspec import Struct
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import DEFAULT_RATE, UNLIMITED_RATE
-from weaklink.harness.plan.tunables import infer_duration, is_threshold
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.search.random_plans.boundary_values import log_uniform
+from weaklink.harness.search.random_plans.boundary_values import LOW_THRESHOLDS, log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.follow_up_faults import estimate_failover_ms
+from weaklink.harness.search.random_plans.system_settings import THRESHOLD_OPTIONS, find_durations
 
 OPERATIONS_PER_RUN = (120, 600)
 FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failover time.
@@ -99,7 +99,8 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     """
     plan = current.plan
     # Frequent snapshots of a growing state would make a long run take quadratic time.
-    has_low_thresholds = any(map(is_threshold, plan.overrides))
+    options = plan.system.options
+    has_low_thresholds = any(options.get(name) in LOW_THRESHOLDS for name in THRESHOLD_OPTIONS)
     is_long = rng.random() < LONG_RUN_PROBABILITY and not has_low_thresholds
     # Only the base plan tells how long a user's system needs to start and to recover.
     is_user_system = is_import_path(plan.system.name)
@@ -133,9 +134,7 @@ def extend_for_liveness(
     lag = round(estimate_failover_ms(current) * lag_failovers) * MS
     # A stall is measured between the invocations of two failed operations. The first may wait
     # for a free client, and the last must time out before the fault ends.
-    client_timeout = infer_duration(
-        "timeout", {**current.settings, **plan.overrides}.get("timeout", 0)
-    )
+    client_timeout = find_durations(current).get("timeout", 0)
     stall = round(1.15 * liveness_limit / MS) * MS + 2 * client_timeout
     time_limit = plan.time_limit + lag + stall
 

@@ -1,5 +1,6 @@
 title: A manager keeps its watch if a restarted server gets a late copy of its connection request
-system: {name: craq, chains: 3, timeout: 3s, failure_timeout: 700ms, join: head, managers: 1, spares: 1}
+system: {name: craq, chains: 3, timeout: 1394ms, failure_timeout: 391ms, join: head, managers: 1, spares: 1,
+  lease: 223ms, heartbeat: 101ms, lease_margin: 71ms, update_entries: 1, join_lag: 0, migration_chunk: 5}
 workload: {name: append, keys: 1, max_txn_length: 2, read_ratio: 0.1}
 seed: 490725070
 nemesis:
@@ -37,5 +38,3 @@ nodes: 6
 thresholds: {min_ok_ops: 0, reads_per_node: 0, min_ok_ops_during_faults: 0, all_faults_applied: false}
 driver_options: {max_events: 15000, reseed: 25ms, clock_drift: 0.047, clock_skew: 4888ms, check_every: 20,
   fsync: 945us}
-overrides: {lease: 223ms, heartbeat: 101ms, failure_timeout: 391ms, lease_margin: 71ms, timeout: 1394ms,
-  update_entries: 1, join_lag: 0, migration_chunk: 5}

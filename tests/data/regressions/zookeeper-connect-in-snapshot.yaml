@@ -1,5 +1,6 @@
 title: A client connects to a server that received its request's entry only in a snapshot
-system: {name: zookeeper, session_timeout: 3s, keep_log: true, snapshot_every: 50}
+system: {name: zookeeper, session_timeout: 3s, keep_log: true, snapshot_every: 1, append_batch: 1,
+  append_bytes: 200, promotion_lag: 0, cached_results: 2, reorder_buffer: 2, resend_batch: 2}
 workload: {name: tree, pipeline: 6, read_ratio: 0.1, syncs: 0.15, closes: 0.02, keys: 6, random_node_ratio: 0.3}
 seed: 3034
 nemesis:
@@ -15,5 +16,3 @@ burst_on_role_change: 10
 nodes: 3
 thresholds: {min_ok_ops: 0, reads_per_node: 0, min_ok_ops_during_faults: 0, all_faults_applied: false}
 driver_options: {max_events: 15000, reseed: 25ms}
-overrides: {snapshot_every: 1, append_batch: 1, append_bytes: 200, promotion_lag: 0, cached_results: 2, reorder_buffer: 2,
-  resend_batch: 2}

@@ -216,13 +216,14 @@ def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.Monke
     assert list(Path("results/good").glob("2*/plan.yaml")) == [Path("results", example["plan"])]
 
 
-PLAN_WITH_BATCH_FLAG = """\
+PLAN_WITH_BATCH_SETTING = """\
 system:
-  command: [sleep, "{client}", --batch, 500]
+  command: [sleep, "{client}"]
   client: {http: {read: {get: "/{key}"}, write: {put: "/{key}", text: "{value}"}}}
 workload: register
 driver: live
 nodes: 1
+fuzz: {safe_settings: {environment.BATCH: [5]}}
 """
 START_FAILURE = ErrorInfo(
     ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  no batch below 100"}
@@ -232,14 +233,19 @@ START_FAILURE = ErrorInfo(
 @pytest.mark.parametrize(
     ("error", "ops", "code", "message"),
     [
-        (START_FAILURE, 0, 0, "runs: node-crashes: no start: no batch below 100 (ra"),
+        (START_FAILURE, 0, 2, "runs: node-crashes: no start: no batch below 100 (ra"),
         (
             ErrorInfo(ErrorCode.OPERATION_NEVER_SUCCEEDED, "no reads"),
             9,
-            0,
-            "no reads (random settings: --batch ",
+            2,
+            "no reads (random settings: environment.BATCH",
         ),
-        (describe_exception(KeyError(3)), 9, 255, "Note: random settings of this run: --batch "),
+        (
+            describe_exception(KeyError(3)),
+            9,
+            255,
+            "Note: random settings of this run: environment.BATCH",
+        ),
     ],
 )
 def test_program_rejecting_generated_settings_is_not_a_failure(
@@ -261,12 +267,12 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
         errored = error_result(
             plan, now, None, task.command, error.with_context(log_path=f"{plan.seed}/node.log")
         )
-        return (
-            replace(errored, ops=ops) if plan.overrides else replace(passing_result, directory=None)
-        )
+        if "environment" in plan.system.options:
+            return replace(errored, ops=ops)
+        return replace(passing_result, directory=None)
 
     monkeypatch.setattr(campaign, "_execute_task", fake_execute)
-    Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)
+    Path("picky.yaml").write_text(PLAN_WITH_BATCH_SETTING)
     arguments = ["fuzz", "picky.yaml", "--max-time", "5s", "--seed", "0", "--jobs", "1"]
     assert main([*arguments, "--accept-gap", "faults-not-tested"]) == code  # The fake has none.
     assert capsys.readouterr().out.count(message) == 1

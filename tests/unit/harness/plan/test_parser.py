@@ -173,7 +173,9 @@ INVALID_PLANS = {
         "5 ops.1.client missing-key",
         "6 ops.2.at missing-key",
     ],
-    MINIMAL_PLAN + "overrides:\n  a.b: 1\n  c.d: often": ["5 overrides.c.d invalid-value"],
+    MINIMAL_PLAN + "fuzz:\n  safe_settings:\n    a.b: [1]\n    c.d: []": [
+        "6 fuzz.safe_settings.c.d invalid-value"
+    ],
     MINIMAL_PLAN + "checkers: [stats, 3]": ["3 checkers.1 wrong-type"],
     MINIMAL_PLAN + "driver_options: 5ms": ["3 driver_options wrong-type"],
     MINIMAL_PLAN + "hosts: namespace": ["3 hosts invalid-value"],

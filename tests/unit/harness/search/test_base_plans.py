@@ -15,6 +15,7 @@ from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.safe_settings import flatten_options
 from weaklink.harness.runner.doctor import host_probes
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_searched_path
 from weaklink.harness.search.accepted_file import get_accepted_path
@@ -32,8 +33,10 @@ from weaklink.harness.search.search_space import (
     list_searched_faults,
 )
 
+CACHE = "per_node.cache.default"
 PROGRAM = {
-    "command": ["sleep", "{client}", "--snapshot-every=10000", "--cache=64"],
+    "command": ["sleep", "{client}", "--snapshot-every=10000", "--cache={cache}"],
+    "per_node": {"cache": {"default": 64}},
     "client": {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}},
 }
 
@@ -68,7 +71,7 @@ def test_four_runs_try_each_size_and_value() -> None:
     [base] = load_system("etcd", "workload=append").plans
     plans = vary(base)
     assert {plan.nodes for plan in plans} == {1, 3, 5}
-    assert {plan.overrides.get("snapshot_every") for plan in plans} >= {None, 10, 1000}
+    assert {plan.system.options.get("snapshot_every") for plan in plans} >= {None, 10, 1000}
     assert {plan.rate for plan in plans} == {80, 200, 2000}
     assert {plan.workload.options.get("keys") for plan in plans} == {None, 2, 10, 200}
     assert {plan.workload.options["level"] for plan in plans} == {"strict-serializable"}
@@ -103,10 +106,26 @@ def test_saved_variation_is_retried_only_under_the_same_promise() -> None:
     assert not any(is_covered_by(plan, [base]) for plan in vary(unsafe))
 
 
+def test_saved_variation_of_a_bundled_system_is_retried_unless_its_setting_is_pinned() -> None:
+    base = make_plan("raft", driver="sim")
+    failed = make_plan({"name": "raft", "snapshot_every": 2, "heartbeat": "70ms"}, driver="sim")
+    assert is_covered_by(failed, [base])
+    assert not is_covered_by(failed, [replace(base, pinned_fields=frozenset({"system.heartbeat"}))])
+    assert not is_covered_by(make_plan({"name": "raft", "drift": 0.5}, driver="sim"), [base])
+
+
+def test_set_pins_the_settings_of_a_bundled_system() -> None:
+    [base] = load_system("raft-kv", "system.snapshot_every=77", "system.heartbeat=20ms").plans
+    varied = [plan.system.options for plan in vary(base)]
+    pinned = {(options["snapshot_every"], options["heartbeat"]) for options in varied}
+    assert pinned == {(77, "20ms")}
+    assert any("election_timeout" in options for options in varied)
+
+
 def test_plan_file_keeps_the_options_that_it_sets() -> None:
     plans = vary(make_plan({"name": "etcd", "snapshot_every": 77}))
-    assert not any("snapshot_every" in plan.overrides for plan in plans)
-    assert any("heartbeat" in plan.overrides for plan in plans)
+    assert {plan.system.options["snapshot_every"] for plan in plans} == {77}
+    assert any("heartbeat" in plan.system.options for plan in plans)
 
 
 def test_plan_declares_faults_settings_and_sizes(tmp_path: Path) -> None:
@@ -114,7 +133,7 @@ def test_plan_declares_faults_settings_and_sizes(tmp_path: Path) -> None:
         fuzz={
             "tolerated_faults": ["torn-write", {"fault": "corrupt-file", "files": "*.log"}],
             "excluded_faults": {"pause": "Leases."},
-            "safe_settings": {"--cache": {"min": 1, "max": 8}, "environment.MODE": ["a", "b"]},
+            "safe_settings": {CACHE: {"min": 1, "max": 8}, "environment.MODE": ["a", "b"]},
             "cluster_sizes": [3, 5],
         }
     )
@@ -124,7 +143,7 @@ def test_plan_declares_faults_settings_and_sizes(tmp_path: Path) -> None:
 
     plans = vary(base)
     assert {plan.nodes for plan in plans} == {3, 5}
-    assert {name for plan in plans for name in plan.overrides} == {"--cache"}
+    assert {flatten_options(plan.system.options)[CACHE] for plan in plans} >= {1, 8}
     assert {"MODE": "b"} in [plan.system.options.get("environment") for plan in plans]
 
     (tmp_path / "saved.yaml").write_text(dump_plan(base))
@@ -136,11 +155,13 @@ def test_plan_declares_faults_settings_and_sizes(tmp_path: Path) -> None:
     [
         ({"tolerated_faults": ["torn-writes"]}, "did you mean 'torn-write'"),
         ({"tolerated_faults": [{"fault": "kill", "files": "*"}]}, "only to corrupt-file"),
-        ({"safe_settings": {"--cach": [1]}}, "did you mean '--cache'"),
-        ({"safe_settings": {"--cache": ["big"]}}, "such as 64"),
-        ({"safe_settings": {"--cache": []}}, "at least one"),
-        ({"safe_settings": {"--cache": {"min": 5, "max": 1}}}, "min <= max"),
-        ({"safe_settings": {"--cache": {"min": 5, "max": "1s"}}}, "two numbers"),
+        ({"safe_settings": {"per_node.cach.default": [1]}}, "did you mean 'cache'"),
+        ({"safe_settings": {"--snapshot-every": [1]}}, "write a placeholder there"),
+        ({"safe_settings": {"services.api.replicas": [1]}}, "has no entry 'api'"),
+        ({"safe_settings": {"timeout": ["big"]}}, "duration"),
+        ({"safe_settings": {CACHE: []}}, "at least one"),
+        ({"safe_settings": {CACHE: {"min": 5, "max": 1}}}, "min <= max"),
+        ({"safe_settings": {CACHE: {"min": 5, "max": "1s"}}}, "two numbers"),
         ({"cluster_sizes": [0]}, "1 or more"),
     ],
 )
@@ -222,15 +243,15 @@ def test_summary_names_the_faults_that_an_option_rules_out(fsync: str) -> None:
 
 
 def test_summary_names_what_no_run_had() -> None:
-    plans = [make_plan(fuzz={"cluster_sizes": [3, 5], "safe_settings": {"--cache": [1, 2]}})]
+    plans = [make_plan(fuzz={"cluster_sizes": [3, 5], "safe_settings": {CACHE: [1, 2]}})]
     applied = ["partition", "kill", "pause", "restart"]
     lines = describe_unreached(plans, applied, [3], [])
-    assert [line.partition(".")[0] for line in lines] == [
+    assert [line.partition(". ")[0] for line in lines] == [
         "not tested: packet",
         "not tested: 5 nodes",
-        "not tested: --cache",
+        f"not tested: {CACHE}",
     ]
-    assert not describe_unreached(plans, [*applied, "packet"], [3, 5], ["--cache"])
+    assert not describe_unreached(plans, [*applied, "packet"], [3, 5], [CACHE])
 
 
 def make_program_with_leave(**leave: Any) -> dict[str, Any]:

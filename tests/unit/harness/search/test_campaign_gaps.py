@@ -116,17 +116,17 @@ def test_read_only_transactions_do_not_show_that_writes_were_tested() -> None:
     assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"]
 
 
-@pytest.mark.parametrize("declaration", [{}, {"safe_settings": {"--batch": [1]}}])
-def test_only_guessed_settings_may_be_rejected(declaration: dict[str, object]) -> None:
+def test_rejection_of_a_declared_setting_is_a_gap() -> None:
+    declaration = {"safe_settings": {"environment.BATCH": [1]}}
     requests = {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}
-    system = {"command": ["sleep", "{client}", "--batch=64"], "client": {"http": requests}}
+    system = {"command": ["sleep", "{client}"], "client": {"http": requests}}
     verdicts = BasePlanVerdicts(
         load_plan({"system": system, "workload": "register", "driver": "live", "fuzz": declaration})
     )
     error = InfrastructureError("n1 exited", code=ErrorCode.NODE_START_FAILED).info
     verdicts.add(make_run(PASS))
     verdicts.add(replace(make_run(error.code), error=error))
-    assert bool(verdicts.find_gaps()) == bool(declaration)
+    assert [gap.code for gap in verdicts.find_gaps()] == ["runs-without-verdict"]
 
 
 WITHOUT_FSYNC = {"name": "postgres", "settings": {"fsync": "off"}}

@@ -181,7 +181,7 @@ def test_lowering_a_threshold_reduces_the_operations_needed() -> None:
     plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
     first, runner = start_shrinking(load_plan(plan | {"time_limit": "3s", "recovery_time": "1s"}))
     minimal = shrink_run(first, runner, lambda: runner.run_count / 80)
-    assert minimal.plan.overrides["snapshot_every"] < 60 and minimal.op_count < 40
+    assert minimal.plan.system.options["snapshot_every"] < 60 and minimal.op_count < 40
 
 
 def test_busy_client_does_not_block_other_clients() -> None:

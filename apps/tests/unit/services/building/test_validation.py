@@ -84,13 +84,6 @@ def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
     assert format_issues(text) == [f"5 properties.0.always.{expected}"]
 
 
-def test_override_of_replicas_applies_to_a_single_program() -> None:
-    assert load_built_plan(write_plan(APP + "overrides: {replicas: 2}")).system.nodes == (
-        "n1",
-        "n2",
-    )
-
-
 def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
     text = APP + "properties: [{name: p, always: {get: /, expect: {equal: 1}}}]"
     with pytest.raises(PlanError, match="'equals'"):

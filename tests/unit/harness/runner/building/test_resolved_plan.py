@@ -28,7 +28,9 @@ def test_other_faults_are_validated_against_the_same_system(
     assert is_runnable(resolved) and not resolved.plan.nemesis
 
 
-@pytest.mark.parametrize("changes", [{"nodes": 5}, {"seed": 7}, {"overrides": {"timeout": "2s"}}])
+@pytest.mark.parametrize(
+    "changes", [{"nodes": 5}, {"seed": 7}, {"system": ComponentSpec("raft", {"timeout": "2s"})}]
+)
 def test_change_to_the_system_or_workload_is_resolved_again(
     resolved: ResolvedPlan, changes: dict[str, Any]
 ) -> None:

@@ -154,8 +154,8 @@ def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
             ["5 system.client.http.read.get unknown-name", "6 system.bootstrap_node unknown-name"],
         ),
         (
-            RAFT + "overrides: {zz: 1}\ncheckers: [nope]",
-            ["3 overrides.zz unknown-name", "4 checkers.0 unknown-name"],
+            RAFT + "driver_options: {zz: 1}\ncheckers: [nope]",
+            ["3 driver_options.zz unknown-key", "4 checkers.0 unknown-name"],
         ),
         (
             "system: {name: raft, bug: nope}\nworkload: kv\nnemesis: [{fault: kill, targets: n9}]",
@@ -191,12 +191,8 @@ def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> 
     ("text", "expected"),
     [
         (
-            RAFT + "overrides:\n  timeout: 2s\n  spares: 7\n  zz: 1",
-            ["5 overrides.spares out-of-range", "6 overrides.zz unknown-name"],
-        ),
-        (
-            "system: craq\nworkload: register\noverrides: {heartbeat: 1s}",
-            ["3 overrides.heartbeat conflict"] * 3,
+            "workload: register\nsystem:\n  name: raft\n  timeout: 2s\n  spares: 7",
+            ["5 system.spares out-of-range"],
         ),
         (
             "system: raft\nworkload: {name: kv, read_mode: eventual}",

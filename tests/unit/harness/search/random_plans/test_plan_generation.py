@@ -75,7 +75,7 @@ def test_generated_faults_are_exactly_the_tolerated_ones(name: str, seeds: Seeds
         assert names <= system.capabilities.tolerated_faults.keys()
         assert not may_destroy_data(plan, system)
         generated |= names
-        varied |= set(plan.overrides)
+        varied |= set(plan.system.options)
     capabilities = ResolvedPlan(base).system.capabilities
     assert generated == capabilities.tolerated_faults.keys()
     assert varied >= capabilities.safe_settings.keys()
