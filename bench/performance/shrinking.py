@@ -33,7 +33,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.search.shrinker import extract_applied_faults
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
 from weaklink.harness.store.run_directory import load_run
 from weaklink.systems import SEEDED_BUG_MODULES
 

@@ -34,7 +34,7 @@ from weaklink.harness.runner.plans.plan_description import describe_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.search.shrinker import extract_applied_faults
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
 from weaklink.nemesis.network import PartitionOptions, partition_fault
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]

@@ -23,7 +23,10 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.search.shrinker import MAX_SCHEDULE_CHOICES, shrink_schedule_choices
+from weaklink.harness.search.shrinker.schedule_choices import (
+    MAX_SCHEDULE_CHOICES,
+    shrink_schedule_choices,
+)
 
 ACTORS = 3
 STEPS = 4  # Per actor.

@@ -20,7 +20,7 @@ from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
-from weaklink.harness.search.shrinker import _generate_simpler_plans
+from weaklink.harness.search.shrinker.simplification import generate_simpler_plans
 
 SCOPE = {"links": [["api", "store"]], "method": "POST", "path": "/items"}
 
@@ -106,4 +106,4 @@ def test_fuzzer_varies_the_effect_and_keeps_the_scope() -> None:
 
 
 def test_shrinker_tries_to_affect_every_request() -> None:
-    assert SCOPE in [plan.nemesis[0].options for plan in _generate_simpler_plans(load_plan())]
+    assert SCOPE in [plan.nemesis[0].options for plan in generate_simpler_plans(load_plan())]

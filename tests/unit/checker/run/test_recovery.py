@@ -23,7 +23,8 @@ from weaklink.harness.history.op import Op, fail, ok
 from weaklink.harness.report.warnings import warn_uniform_failures
 from weaklink.harness.runner.building import generators
 from weaklink.harness.runner.building.build import assemble_test, load_plan
-from weaklink.harness.search.shrinker import extract_applied_faults, make_failing_run
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrinker.failing_run import make_failing_run
 
 FIXED_KEYS = {"name": "register", "writes_per_key": "unlimited"}
 NO_SEQUENCE = "tests.support.fakes.scripted_store:register_without_sequence"

@@ -25,7 +25,7 @@ from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker import extract_applied_faults
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
 from weaklink.harness.store.run_result import RunResult
 
 PROGRAM_PLAN = ROOT / "docs/examples/kvd.yaml"

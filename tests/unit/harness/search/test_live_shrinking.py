@@ -19,12 +19,9 @@ from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.shrink import _TrialRunner, choose_time_limit
-from weaklink.harness.search.shrinker import (
-    FailingRun,
-    extract_applied_faults,
-    make_failing_run,
-    shrink_run,
-)
+from weaklink.harness.search.shrinker import shrink_run
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
 
 BASE = {"system": "raft", "driver": "live", "workload": "register", "time_limit": "62s"}
 OVERHEAD_S = 15  # Of each run.

@@ -27,12 +27,10 @@ from weaklink.harness.runner.executors.execution import run_catching_errors
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import shrink
-from weaklink.harness.search.shrinker import (
-    FailingRun,
-    _make_ops_explicit,
-    extract_applied_faults,
-    shrink_run,
-)
+from weaklink.harness.search.shrinker import shrink_run
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrinker.explicit_ops import make_ops_explicit
+from weaklink.harness.search.shrinker.failing_run import FailingRun
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import failure_signatures
 
@@ -159,7 +157,7 @@ def test_listed_operations_give_the_same_history(workload: str) -> None:
     plan = {"system": "raft", "workload": workload, "nemesis": FAULTS, "rate": 50}
     first = load_plan(plan | {"time_limit": "3s", "recovery_time": 0})
     history = run_history(first)
-    listed = _make_ops_explicit(FailingRun(first, history, 0))
+    listed = make_ops_explicit(FailingRun(first, history, 0))
     assert listed is not None
     replayed = run_history(load_plan(yaml.safe_load(dump_plan(listed))))
     before, after = (

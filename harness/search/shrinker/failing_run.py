@@ -1,0 +1,115 @@
+"""A run that reproduces the failure, and the measure of its size."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.ledger import find_workload_start
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.findings import find_crash_time
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import INFO
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+
+
+class FailingRun(Struct, frozen=True):
+    """A run that reproduces the failure.
+
+    Attributes:
+        plan: The plan that was run.
+        history: The recorded history.
+        fault_count: The number of faults that were applied.
+        failure_time: The time by which the failure had fully occurred, if known.
+        counterexample: The indexes in `history.calls` of the operations that prove the failure.
+        depends_on_load: Whether the failure is a latency or a throughput. Fewer operations would
+            change what it means, so only faults are removed.
+    """
+
+    plan: Plan
+    history: History
+    fault_count: int
+    failure_time: Nanos | None = None
+    counterexample: frozenset[int] = frozenset()
+    depends_on_load: bool = False
+
+    @property
+    def op_count(self) -> int:
+        """The number of client operations, including final reads."""
+        return len(self.history.calls)
+
+    @property
+    def size(self) -> int:
+        """The cost that the shrinker minimizes: roughly the faults times the operations."""
+        op_count = 0 if self.depends_on_load else self.op_count
+        return (self.fault_count + 1) * (op_count + 20)
+
+    def can_shrink_to(self, fault_count: int, op_count: int) -> bool:
+        """Return whether a run with these counts is no larger than this one.
+
+        The operations of a live run do not count, because they vary with the machine's load.
+        """
+        if fault_count > self.fault_count:
+            return False
+        if self.depends_on_load or not self.plan.driver.deterministic:
+            return True
+        return op_count <= self.op_count
+
+
+# Runs a plan. Returns None if the run does not reproduce the failure.
+Reproducer = Callable[[Plan], FailingRun | None]
+# Proposes a smaller plan, given the best run and the pass's number of consecutive misses.
+ShrinkPass = Callable[[FailingRun, int, Random], Plan | None]
+
+
+def make_failing_run(
+    plan: Plan, history: History, result: CheckResult | None, stop_time: Nanos | None
+) -> FailingRun:
+    """Build a FailingRun, locating the failure in the history.
+
+    `result` is the result of the failed check, if any. `stop_time` is the time at which an
+    invariant violation stopped the run, if one did.
+    """
+    origin = find_workload_start(history)
+    if origin:  # The times in a plan count from the end of the baseline.
+        history = History([replace(op, time=max(0, op.time - origin)) for op in history.ops])
+    fault_count = len(extract_applied_faults(plan, history))
+    if result is None:
+        return FailingRun(plan, history, fault_count, stop_time)
+    if not result.anomalies:
+        if result.log_excerpts:
+            stop_time = result.log_excerpts[0].time
+        elif stop_time is None:
+            stop_time = find_crash_time(result.findings)
+        if stop_time is not None:
+            stop_time = max(0, stop_time - origin)
+        return FailingRun(plan, history, fault_count, stop_time)
+
+    anomaly = result.anomalies[0]
+    op_indexes = {
+        anomaly.violating_op,
+        *anomaly.counterexample,
+        *(op for fold in anomaly.folded_chains for op in fold.ops),
+    }
+    counterexample = {
+        index: call for index, call in enumerate(history.calls) if call.invoke.index in op_indexes
+    }
+
+    events = [op for op in history.ops if op.index in anomaly.observations]
+    for call in counterexample.values():
+        if call.completion and call.completion.type != INFO:
+            events.append(call.completion)
+        else:
+            events.append(call.invoke)
+    failure_time = max((op.time for op in events), default=None)
+    return FailingRun(plan, history, fault_count, failure_time, frozenset(counterexample))
+
+
+def get_failure_time(run: FailingRun) -> Nanos:
+    """Return when the failure had occurred, or the time limit if that is earlier or unknown."""
+    return min(run.plan.time_limit, run.failure_time or run.plan.time_limit)
