@@ -65,6 +65,19 @@ def run_with_nft(scenario: Callable[[], ScenarioCoroutine], run_dir: Path) -> No
     )
 
 
+def measure_fastest(measure: Callable[..., ScenarioCoroutine], node: str) -> ScenarioCoroutine:
+    """Return the least of several latencies, because a busy machine only ever adds to one."""
+    latencies = []
+    for _ in range(5):
+        latencies.append((yield from measure(node)))
+    return min(latencies)
+
+
+def measure_round_trip(peer: str) -> ScenarioCoroutine:
+    """Return the nanoseconds that a message from n1 to `peer` and its reply take."""
+    return (yield from expect_ok("relay", peer, node="n1"))
+
+
 def test_link_delays_add_up_and_heal_separately(tmp_path: Path) -> None:
     def scenario() -> ScenarioCoroutine:
         yield from expect_ok("relay", "n2", node="n1")
@@ -72,16 +85,16 @@ def test_link_delays_add_up_and_heal_separately(tmp_path: Path) -> None:
             ShapeLinks("a", N1_TO_N2, delay=400 * MS),
             ShapeLinks("b", BOTH_DIRECTIONS, delay=300 * MS),
         )
-        rtt = yield from expect_ok("relay", "n2", node="n1")
+        rtt = yield from measure_fastest(measure_round_trip, "n2")
         assert 1000 * MS <= rtt < 2 * SECOND, rtt
-        assert (yield from expect_ok("relay", "n3", node="n1")) < 300 * MS
+        assert (yield from measure_fastest(measure_round_trip, "n3")) < 300 * MS
         evidence = yield from inject(HealLinks("a"))
         assert set(evidence) == {"delayed"}, evidence
-        reduced_rtt = yield from expect_ok("relay", "n2", node="n1")
+        reduced_rtt = yield from measure_fastest(measure_round_trip, "n2")
         assert 600 * MS <= reduced_rtt < 1000 * MS, reduced_rtt
         evidence = yield from inject(HealLinks("b"))
         assert set(evidence) == {"delayed"}, evidence
-        assert (yield from expect_ok("relay", "n2", node="n1")) < 300 * MS
+        assert (yield from measure_fastest(measure_round_trip, "n2")) < 300 * MS
 
     run_with_nft(scenario, tmp_path)
 
@@ -99,11 +112,12 @@ def test_links_of_clients_are_delayed_in_either_direction(tmp_path: Path) -> Non
         yield from measure_client_latency("n1")
         for link in ((CLIENTS, "n1"), ("n1", CLIENTS)):
             yield from inject(ShapeLinks("a", (link,), delay=400 * MS))
-            assert 400 * MS <= (yield from measure_client_latency("n1")) < 800 * MS
-            assert (yield from measure_client_latency("n2")) < 400 * MS
+            latency = yield from measure_fastest(measure_client_latency, "n1")
+            assert 400 * MS <= latency < 800 * MS
+            assert (yield from measure_fastest(measure_client_latency, "n2")) < 400 * MS
             evidence = yield from inject(HealLinks("a"))
             assert evidence["delayed"] > 0, evidence
-        assert (yield from measure_client_latency("n1")) < 400 * MS
+        assert (yield from measure_fastest(measure_client_latency, "n1")) < 400 * MS
 
     run_with_nft(scenario, tmp_path)
 
@@ -154,8 +168,13 @@ def test_link_can_be_partitioned_and_delayed_at_once(tmp_path: Path) -> None:
         assert (yield from expect_ok("heard", node="n2")) == []
         evidence = yield from inject(HealLinks("cut"))
         assert evidence["dropped"] > 0, evidence
-        yield WaitFor(3 * SECOND)
-        assert (yield from expect_ok("heard", node="n2")) == [1]
+        heard: list[int] = []
+        for _ in range(60):  # TCP backs off exponentially.
+            heard = yield from expect_ok("heard", node="n2")
+            if heard:
+                break
+            yield WaitFor(SECOND)
+        assert heard == [1]
         assert (yield from expect_ok("relay", "n2", node="n1")) > 300 * MS
         evidence = yield from inject(HealLinks("slow"))
         assert evidence["delayed"] > 0, evidence

@@ -153,13 +153,15 @@ def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
     fields |= {
         "expect": {"etcd": verdict},
         "thresholds": Thresholds(min_ok_ops_during_faults=0),
-        "concurrency": 12,
+        "concurrency": 36,  # Each client of n3 soon blocks in a write, so few of them would read.
     }
+    # A read can be stale only if the other two nodes commit writes, so both outlive the partition.
+    kill = ComponentSpec("kill", {"targets": "leader", "at": "7s", "duration": "1s"})
     plan = make_plan(
         "etcd",
         ComponentSpec("etcd-robustness", {}),
         PARTITION,
-        KILL,
+        kill,
         time_limit=9 * SECOND,
         **fields,
     )

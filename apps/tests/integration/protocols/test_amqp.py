@@ -59,12 +59,23 @@ def server_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
             while not any("startup complete" in log.read_text() for log in data.glob("*.log")):
                 assert server.poll() is None
                 time.sleep(0.2)
+            while not accepts_connections(port):  # The virtual host may start later.
+                assert server.poll() is None
+                time.sleep(0.2)
             yield port
         finally:
             for child in psutil.Process(server.pid).children(recursive=True):
                 with contextlib.suppress(psutil.NoSuchProcess):
                     child.kill()
             server.kill()
+
+
+def accepts_connections(port: int) -> bool:
+    try:
+        call(port, declare, "probe")
+    except (OSError, aio_pika.AMQPException):
+        return False
+    return True
 
 
 @pytest.fixture(params=["aio-pika", "amqplib.js"])
