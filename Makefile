@@ -1,9 +1,11 @@
 # `make demo` and `make test` do all the set-up: they create .venv and install from PyPI.
 PYTHON ?= python3
 BIN := .venv/bin
-PYTEST_ARGS := -q -n auto --maxprocesses 8 --dist loadgroup $(PYTEST_FLAGS)
+PYTEST_ARGS := -q -n auto --maxprocesses 8 --dist loadgroup --no-loadscope-reorder $(PYTEST_FLAGS)
 TESTS := $(BIN)/pytest $(PYTEST_ARGS)
 INSTALL := $(BIN)/python scripts/install.py
+# PART limits the long tests to some files or directories, and SHARD=K/N to one of N shards.
+SELECTION := $(if $(SHARD),--shard $(SHARD)) $(PART)
 BUDGET ?= 30m
 # The other benchmarks in bench/performance take hours, or need an older commit to compare with.
 BENCHMARKS := checker history_formats transaction_checker simulator live_driver
@@ -25,11 +27,11 @@ test: .venv/ready-dev
 
 # Two workers share each core here, so a test gets twice the usual time.
 test-slow: .venv/ready-dev
-	@$(TESTS) --suite slow --timeout 600 -rs
+	@$(TESTS) --suite slow --timeout 600 -rs $(SELECTION)
 
-# With PART=NAME, this runs only one part of the long tests. tests/support/real_parts.py has them.
+# All three suites.
 real: .venv/ready-dev
-	@$(TESTS) --real -rs $(if $(PART),--suite real --part $(PART))
+	@$(TESTS) --real -rs $(SELECTION)
 
 lint: .venv/ready-dev
 	$(BIN)/ruff check .
@@ -59,7 +61,7 @@ bench: .venv/ready-dev
 
 night: .venv/ready-dev
 	@mkdir -p results
-	@$(TESTS) --night $(BUDGET) --basetemp results/night -o tmp_path_retention_policy=failed
+	@$(TESTS) --night $(BUDGET) --basetemp results/night
 
 claims: .venv/ready-dev
 	@$(BIN)/python -m bench.papers --table docs/benchmarks/papers.md

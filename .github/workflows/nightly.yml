@@ -4,7 +4,7 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
-concurrency: nightly  # One run at a time, because each uses the previous results.
+concurrency: nightly  # No run is cancelled: each uses the results of the previous one.
 env:
   PLANS: plans/craq plans/demo plans/faults plans/raft plans/zookeeper plans/zookeeper/recipes
 jobs:

@@ -1,66 +1,82 @@
-# The long tests, which CI leaves out. tests/support/real_parts.py defines the parts.
+# All tests of the core with everything installed, and the other supported platforms.
 name: real
 on:
   schedule: [{cron: "47 0 * * *"}]
   workflow_dispatch:
 permissions:
   contents: read
+concurrency:  # A new run for a branch cancels the one that it supersedes.
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
 jobs:
-  test:
-    name: ${{ matrix.part }}
+  shards:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        part:
-          - databases
-          - docs
-          - installation
-          - live
-          - plans
-          - programs
-          - safe-settings
-          - ssh
-          - verdict-matrix
-          - zookeeper-protocol
-          - other
-          - containers-compose
-          - containers-engines
-          - containers-faults
-          - containers-observed
-          - containers-other
-          - process-sim
-          - properties
-          - renaming
-          - sabotage
-          - sweep
-          - sweep-examples
-          - apps-other
+        shard: [1, 2, 3, 4, 5, 6]
     container:
       # .ci/install needs root and Debian's package names.
       image: python:3.11-bookworm
       # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
       options: --privileged --init
     env:
-      PYTEST_FLAGS: --allowed-skips=.ci/allowed-skips --allowed-skips=.ci/allowed-skips-real --durations=20
-      WEAKLINK_NATIVE: must
+      PYTEST_FLAGS: --record-durations
     steps:
       - uses: actions/checkout@v4
-      # For the examples in JavaScript and Go, and for json-server. The image has neither.
-      - uses: actions/setup-node@v4
-        with: {node-version: "22"}
-      - uses: actions/setup-go@v5
-        with: {go-version: stable, cache: false}
-      # .ci/install uses it to install Compose and MongoDB.
-      - uses: mamba-org/setup-micromamba@v2
-        with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
-      - name: Trust the checkout, which belongs to the runner's user
-        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Allow unprivileged user namespaces
-        run: sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Install the databases
-        run: .ci/install
-      - run: make .venv/ready-dev
-      - run: make real PART=${{ matrix.part }}
-        timeout-minutes: 60  # Split a part that comes close to this.
+      - uses: ./.github/actions/install
+      - run: make real PART=tests SHARD=${{ matrix.shard }}/6
+        timeout-minutes: 70  # Add a shard when one comes close to this.
+      - name: Print the durations that differ from those recorded
+        if: always()
+        run: git diff --unified=0 tests/durations.json
+      - if: failure()
+        uses: ./.github/actions/keep-results
+        with: {name: "shard-${{ matrix.shard }}"}
+  python:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.12", "3.13", "3.14"]
+    container:
+      # .ci/install needs root and Debian's package names.
+      image: python:${{ matrix.python }}-bookworm
+      # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/install
+      - run: make test
+      - run: make test-slow
+      - if: failure()
+        uses: ./.github/actions/keep-results
+        with: {name: "python-${{ matrix.python }}"}
+  # Tests that are marked `linux` are skipped. These runners cannot run a container engine.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.13"}
+      - run: make demo
+      - name: The checker finds the violation in a recorded history
+        run: |
+          status=0
+          .venv/bin/weaklink check docs/examples/etcd-report || status=$?
+          test "$status" = 1
+      - run: make test PYTEST_FLAGS=-rs
+      - if: failure()
+        uses: ./.github/actions/keep-results
+        with: {name: macos}
+  docs:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: make docs

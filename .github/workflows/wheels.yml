@@ -1,15 +1,52 @@
-# Builds and tests the sdist and the wheels. They are kept as artifacts, and are not published.
+# Tests the installation: each night, and for a change to the packaging. The sdist and the wheels are
+# kept as artifacts, and are not published.
 name: wheels
 on:
+  schedule: [{cron: "47 2 * * *"}]
   push:
     branches: [main]
     tags: ["v*"]
+    paths:
+      - pyproject.toml
+      - constraints.txt
+      - hatch_build.py
+      - Makefile
+      - scripts/install.py
+      - "**.c"
+      - "**.pxd"
+      - .ci/minimal
+      - .github/workflows/wheels.yml
   pull_request:
-    paths: [pyproject.toml, hatch_build.py, "**.c", "**.pxd", .github/workflows/wheels.yml]
+    paths:
+      - pyproject.toml
+      - constraints.txt
+      - hatch_build.py
+      - Makefile
+      - scripts/install.py
+      - "**.c"
+      - "**.pxd"
+      - .ci/minimal
+      - .github/workflows/wheels.yml
   workflow_dispatch:
 permissions:
   contents: read
+concurrency:  # A new run for a branch cancels the one that it supersedes.
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
 jobs:
+  # The README's two commands, with nothing but its requirements.
+  minimal:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Trust the checkout, which belongs to the runner's user
+        run: git config --global --add safe.directory '*'
+      - run: .ci/install debootstrap
+      - run: .ci/minimal
   sdist:
     runs-on: ubuntu-latest
     timeout-minutes: 10
@@ -55,3 +92,6 @@ jobs:
           WEAKLINK_TEST_WHEEL=$(ls build/wheels/*-cp311-*.whl)
           export WEAKLINK_TEST_WHEEL
           .venv/bin/pytest --real --allowed-skips=.ci/allowed-skips tests/integration/release apps/tests/integration/release
+      - if: failure()
+        uses: ./.github/actions/keep-results
+        with: {name: install}

@@ -1,7 +1,8 @@
 """A pytest plugin with the options, markers and fixtures of all tests.
 
 `--rewrite` regenerates the golden traces (see tests/golden). The quick, slow and real suites are
-defined in support/suites_plugin.py. Seeded random cases are in support/seeds.py,
+defined in support/suites_plugin.py, and their shards in support/shards_plugin.py. The order of live
+and computing tests is in support/waiting_plugin.py, seeded random cases are in support/seeds.py,
 progress output in support/reporting_plugin.py, and the Chromium fixture in support/browser.py.
 
 A test marked `needs("system: etcd", "hosts: namespaces")` is skipped unless `weaklink doctor`
@@ -38,11 +39,12 @@ if Path(weaklink.__file__).resolve().parents[2] != ROOT:
 pytest.register_assert_rewrite("tests.support.conformance.driver_conformance")
 pytest_plugins = [
     "tests.support.browser",
-    "tests.support.second_run_plugin",
     "tests.support.seeds",
     "tests.support.reporting_plugin",
     "tests.support.skips_plugin",
     "tests.support.suites_plugin",
+    "tests.support.shards_plugin",
+    "tests.support.waiting_plugin",
 ]
 
 NEEDS_COMPILED_KERNELS = pytest.mark.skipif(

@@ -3,7 +3,6 @@
 - `quick` (`make test`): the unit tests, and the end-to-end tests that are marked `quick`.
 - `slow` (`make test-slow`): the other end-to-end tests, and whatever is marked `slow`.
 - `real` (`make real`): the tests that are marked `real`. They are skipped without `--real`.
-  `--part` selects one of this suite's parts, which real_parts.py defines.
 
 A new end-to-end test is slow by default, so that `make test` grows only by a decision.
 
@@ -19,13 +18,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.real_parts import PARTS, find_part
-
-# If a test has several of these markers, the first applies. Thus `slow` has CI run one test of a
-# module that is marked `real`.
+# If a test has several of these markers, the first applies. Thus `slow` puts one test of a module
+# that is marked `real` in the slow suite.
 SUITES = ("slow", "real", "quick")
 END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/", "apps/tests/integration/")
-# The marks of a case that CI leaves to `make night` and `make real`. It must need no database,
+# The marks of a case that is left to `make night` and `make real`. It must need no database,
 # because the nightly workflow installs none.
 NIGHT_ONLY = (pytest.mark.real, pytest.mark.nightly)
 
@@ -72,13 +69,7 @@ def find_suite(item: pytest.Item) -> str:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=SUITES, help="run only the tests of this suite")
-    parser.addoption("--part", choices=list(PARTS), help="run only this part of the `real` suite")
     parser.addoption("--real", action="store_true", help="also run the tests marked `real`")
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    if config.option.part and config.option.suite != "real":
-        raise pytest.UsageError("--part needs --suite real")
 
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
@@ -91,9 +82,6 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int,
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     if not collection_path.match("test_*.py"):
         return None
-    part = config.option.part
-    if part and find_part(os.path.relpath(collection_path, config.rootpath)) != part:
-        return True
     if not _is_collected_for(config.option.suite, collection_path, config):
         return True
     return None
@@ -110,10 +98,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def _is_selected(item: pytest.Item) -> bool:
-    options = item.config.option
-    if options.part and find_part(item.nodeid) != options.part:
-        return False
-    return find_suite(item) == options.suite
+    return find_suite(item) == item.config.option.suite
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
