@@ -3,6 +3,11 @@
 An entry of a plan's `nemesis` list is `{fault: NAME, ...options}`. `REGISTRY[NAME]` takes the
 fault's options struct and returns a `FaultDefinition`, which `package.build_package` schedules.
 To add a fault, list its factory in `IMPORT_PATHS`. A run imports only the faults of its plan.
+
+harness/contracts/targets.py parses `targets`, `groups` and `links` into one type, `Target`.
+`LinkResolver` turns it into directed links, so a network fault only says what happens on them. A
+fault that follows another gets its generator when `chains` sees the other's report.
+`ProgramMembers` orders a node's removal, wipe and return, for every fault that changes members.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@
 `isolation_levels` defines the levels. `solver` searches for an order that explains every read,
 using `dependency_graph` and `graph_kernels`. If there is none, `cycle_proof` derives a cycle,
 `proof_statements` finds the reads and writes behind its steps, and `explanation` names the anomaly.
+
+The solver stops at the first cycle. For an invalid history, `cycle_survey` then finds an example of
+each other kind.
 """
 
 from weaklink.checker.transactions.checker import DEFAULT_LEVEL, TransactionChecker

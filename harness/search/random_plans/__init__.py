@@ -7,6 +7,11 @@ configuration.
 
 Runs that each omit most features find more bugs than runs that enable all of them (Groce et al.,
 "Swarm Testing", ISSTA 2012). Values are sampled near boundaries; see `boundary_values`.
+
+A generated live plan also depends on an immutable `Experience`, such as the failover time that
+earlier runs measured, so such a run is reproduced from its saved plan. `LiveSchedule` lays out the
+simulator's strategies at that pace. `TwoGroupSchedule` chains pairs of faults in two shards or
+services, and `DamageSchedule` damages the least-tried kinds of file.
 """
 
 from __future__ import annotations
