@@ -3,6 +3,8 @@ PYTHON ?= python3
 BIN := .venv/bin
 PYTEST_ARGS := -q -n auto --maxprocesses 8 --dist loadgroup --no-loadscope-reorder $(PYTEST_FLAGS)
 TESTS := $(BIN)/pytest $(PYTEST_ARGS)
+# Most quick tests take milliseconds, so it is cheaper to give each worker whole files.
+QUICK_TESTS := $(TESTS) --suite quick --dist loadfile
 INSTALL := $(BIN)/python scripts/install.py
 # PART limits the long tests to some files or directories, and SHARD=K/N to one of N shards.
 SELECTION := $(if $(SHARD),--shard $(SHARD)) $(PART)
@@ -23,7 +25,7 @@ demo: .venv/ready
 
 test: .venv/ready-dev
 	@echo "starting the quick tests ..."
-	@$(TESTS) --suite quick
+	@$(QUICK_TESTS)
 
 # Two workers share each core here, so a test gets twice the usual time.
 test-slow: .venv/ready-dev
@@ -40,7 +42,7 @@ lint: .venv/ready-dev
 	$(BIN)/mypy
 
 check: lint
-	$(TESTS) --suite quick -m "not live"
+	$(QUICK_TESTS) -m "not live"
 
 coverage: .venv/ready-dev
 	@rm -rf build/coverage

@@ -27,11 +27,11 @@ END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/", "apps/test
 NIGHT_ONLY = (pytest.mark.real, pytest.mark.nightly)
 
 
-def list_variant_params(variants: Collection[object], *, ci: Collection[object]) -> list[object]:
-    """Return the variants of a slow test as parameters. CI runs those in `ci`, `make real` all."""
-    assert all(variant in variants for variant in ci), f"not all of {ci} are variants"
+def list_variant_params(variants: Collection[object], *, slow: Collection[object]) -> list[object]:
+    """Return the variants of a test as parameters. Only `make real` runs those not in `slow`."""
+    assert all(variant in variants for variant in slow), f"not all of {slow} are variants"
     return [
-        pytest.param(variant, marks=() if variant in ci else pytest.mark.real)
+        pytest.param(variant, marks=() if variant in slow else pytest.mark.real)
         for variant in variants
     ]
 

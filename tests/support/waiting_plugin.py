@@ -3,6 +3,8 @@
 A test marked `live` starts real processes, whose timeouts expire if other tests keep the CPU busy.
 With several workers, the computing tests therefore run first, and the live tests afterwards. A lock
 makes the first live test wait until the last computing test has ended.
+
+A test that `needs` a server or a host is live without the marker, as are those in LIVE_DIRECTORIES.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+LIVE_DIRECTORIES = ("tests/integration/live/", "apps/tests/integration/containers/")
+
 
 def _is_live(item: pytest.Item) -> bool:
     return item.get_closest_marker("live") is not None
@@ -24,7 +28,9 @@ def _is_grouped(item: pytest.Item) -> bool:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Split each group in two, because a worker runs the tests of a group without a break."""
+    if item.nodeid.startswith(LIVE_DIRECTORIES) or item.get_closest_marker("needs"):
+        item.add_marker(pytest.mark.live)
+    # Split each group in two, because a worker runs the tests of a group without a break.
     if _is_live(item) and _is_grouped(item):
         item.add_marker(pytest.mark.xdist_group("live"))
 

@@ -120,8 +120,8 @@ class PrintedRun(msgspec.Struct):
         return [name for name, result in self.results.items() if result["verdict"] == "invalid"]
 
 
-def on_engines(*situations: str, ci: str = "") -> pytest.MarkDecorator:
-    """Run a test with the fixture `engine` in each situation. CI runs only the one named `ci`."""
+def on_engines(*situations: str, slow: str = "") -> pytest.MarkDecorator:
+    """Run a test with the fixture `engine` in each situation. Only `slow` is in the slow suite."""
     marks = [
         pytest.mark.live,
         pytest.mark.real,
@@ -129,7 +129,7 @@ def on_engines(*situations: str, ci: str = "") -> pytest.MarkDecorator:
         pytest.mark.xdist_group("containers"),
     ]
     parameters = [
-        pytest.param(name, marks=[*marks, pytest.mark.slow] if name == ci else marks)
+        pytest.param(name, marks=[*marks, pytest.mark.slow] if name == slow else marks)
         for name in situations
     ]
     return pytest.mark.parametrize("engine", parameters, indirect=True)

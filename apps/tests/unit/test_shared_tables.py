@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.unit.harness.contracts.test_findings import SOURCES
 from weaklink.checker.lookup import list_model_names
 from weaklink.harness.base.synonyms import SYNONYMS
@@ -15,6 +17,7 @@ from weaklink.harness.contracts.targets import OTHERS, PARTITION_SHAPES
 from weaklink.harness.runner.plans.plan_schema import format_plan_schema
 
 
+@pytest.mark.slow
 def test_every_standard_name_exists() -> None:
     names = set(re.findall(r'"([\w-]+)"', format_plan_schema()))
     names.update(list_model_names(), ROLE_TARGETS, COUNT_TARGETS, PARTITION_SHAPES, app.commands)

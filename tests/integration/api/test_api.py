@@ -112,6 +112,7 @@ def test_generator_log_message_appears_in_run_log(weaklink: RunPlanFixture) -> N
     assert "and so it begins" in (outcome.directory / "weaklink.log").read_text()
 
 
+@pytest.mark.slow
 def test_plan_in_code_accepts_classes_and_functions(weaklink: RunPlanFixture) -> None:
     faults = [{"fault": combined_fault, "interval": "1s", "node": "n3"}]
     plan = {**PLAN, "nemesis": faults, "checkers": [EveryNodeResponded]}

@@ -40,7 +40,7 @@ def run_named_plan(name: str, results: Path) -> tuple[Path, str]:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", list_variant_params(PLANS, ci=["register"]))
+@pytest.mark.parametrize("name", list_variant_params(PLANS, slow=["register"]))
 def test_report_pages_have_no_layout_or_accessibility_defects(
     browser: Browser, name: str, tmp_path: Path
 ) -> None:

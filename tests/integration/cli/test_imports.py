@@ -118,6 +118,7 @@ def test_command_imports_only_what_it_needs(
     assert list_imports(code, tmp_path, *command.split()) & (unwanted | LARGE_LIBRARIES) == set()
 
 
+@pytest.mark.slow
 def test_counterexample_is_printed_without_plans_or_plotting_libraries(tmp_path: Path) -> None:
     wrong_read = HISTORY.replace("write", "read").replace("1", "2")
     (tmp_path / "history.jsonl").write_text(HISTORY + wrong_read)
@@ -165,6 +166,7 @@ def test_run_of_bundled_plan_imports_no_application_testing(
     assert "networkx" not in modules
 
 
+@pytest.mark.slow
 def test_no_plan_of_a_bundled_system_is_built_with_application_testing(tmp_path: Path) -> None:
     code = """
 from weaklink.harness.runner.building.build import assemble_test, load_built_plan
@@ -177,6 +179,7 @@ for system in ("raft", "zookeeper", "craq"):
     assert find_application_modules(list_imports(code, tmp_path)) <= SHARED_DECLARATIONS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("modules", "unwanted"),
     [

@@ -134,14 +134,14 @@ REQUIRED_PROGRAMS = {  # Keyed by the first word of the plan's name.
 PROGRAM_PLANS = {
     path.stem: path for tree in TREES for path in sorted(tree.glob("plans/programs/*.yaml"))
 }
-CI_PLANS = ("beanstalkd-unsynced", "json-server-paused", "redis-replicas")
+SLOW_SUITE_PLANS = ("beanstalkd-unsynced", "json-server-paused", "redis-replicas")
 
 
 @pytest.mark.real
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(path.stem, marks=[pytest.mark.slow] if path.stem in CI_PLANS else [])
+        pytest.param(path.stem, marks=[pytest.mark.slow] if path.stem in SLOW_SUITE_PLANS else [])
         for path in PROGRAM_PLANS.values()
     ],
 )

@@ -69,7 +69,8 @@ def measure_fastest(measure: Callable[..., ScenarioCoroutine], node: str) -> Sce
     """Return the least of several latencies, because a busy machine only ever adds to one."""
     latencies = []
     for _ in range(5):
-        latencies.append((yield from measure(node)))
+        latency = yield from measure(node)
+        latencies.append(latency)
     return min(latencies)
 
 

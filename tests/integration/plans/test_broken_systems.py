@@ -47,10 +47,16 @@ DETECTED_BY = {  # Maps a system to the plan and the checker that detect it.
     "ephemeral_leak": ("zookeeper-sessions", "zookeeper"),
     "partial_multi": ("zookeeper-multi", "zookeeper"),
 }
-CI_SYSTEMS = ("forgetful_craq", "mid_read", "twice_in_the_log", "sync_local", "watch_after_reply")
+SLOW_SUITE_SYSTEMS = (
+    "forgetful_craq",
+    "mid_read",
+    "twice_in_the_log",
+    "sync_local",
+    "watch_after_reply",
+)
 
 
-@pytest.mark.parametrize("system", list_variant_params(DETECTED_BY, ci=CI_SYSTEMS))
+@pytest.mark.parametrize("system", list_variant_params(DETECTED_BY, slow=SLOW_SUITE_SYSTEMS))
 def test_broken_system_is_detected_by_black_box_checker(system: str) -> None:
     plan, checker = DETECTED_BY[system]
     override = "stop_on=invalid" if checker == "linearizable" else "time_limit=8s"

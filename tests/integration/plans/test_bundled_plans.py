@@ -22,7 +22,7 @@ from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
 # Covers each system and kind of fault. `make real` and the nightly workflow run all plans.
-CI_PLANS = set(
+SLOW_SUITE_PLANS = set(
     """
     toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
     raft-member raft-snapshot zookeeper-moves zookeeper-multi zookeeper-sync-reads clock-raft-lease
@@ -37,7 +37,9 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 def to_marked_param(path: Path) -> object:
     if path.stem in QUICK_PLANS:
         return pytest.param(path, id=path.stem, marks=pytest.mark.quick)
-    return pytest.param(path, id=path.stem, marks=() if path.stem in CI_PLANS else NIGHT_ONLY)
+    return pytest.param(
+        path, id=path.stem, marks=() if path.stem in SLOW_SUITE_PLANS else NIGHT_ONLY
+    )
 
 
 @pytest.mark.parametrize("path", [to_marked_param(path) for path in PLANS])

@@ -26,7 +26,7 @@ def parse_command(line: str) -> object:
     """Return the test case for a line of the form "ARGUMENTS  # CHECK: VERDICT"."""
     arguments, comment = line.split("#")
     check, verdict = comment.strip().split(": ")
-    # CI runs one violation of each check. Other tests cover the correct systems.
+    # The slow suite has one violation of each check. Other tests cover the correct systems.
     is_repetition = check == "linearizable" and "leader.yaml" not in arguments
     marks = NIGHT_ONLY if verdict == "valid" or is_repetition else ()
     return pytest.param(shlex.split(arguments), check, verdict, id=arguments.strip(), marks=marks)

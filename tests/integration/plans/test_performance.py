@@ -133,7 +133,6 @@ def test_breach_is_shown_saved_and_shrunk_without_changing_the_load(tmp_path: Pa
     assert (shrunk.rate, shrunk.ops, shrunk.time_limit) == (40, None, 3 * SECOND)
 
 
-@pytest.mark.quick
 def test_reads_continue_while_writes_wait_for_a_new_head() -> None:
     result = run(
         nodes=2,

@@ -70,6 +70,7 @@ def list_injections(plan: Plan) -> list[tuple[str, int, int]]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "injections", "sentences"),
     [
@@ -104,6 +105,7 @@ def test_run_does_what_the_description_says(
     assert set(sentences) <= {line.strip() for line in describe_plan(plan)}
 
 
+@pytest.mark.slow
 def test_one_of_picks_each_node_in_turn() -> None:
     plan = make_plan("fault: slow, targets: {one_of: [n1, n2]}, every: 2s, duration: 500ms")
     assert sorted(nodes for nodes, _, _ in list_injections(plan)) == ["n1", "n2"]
@@ -178,6 +180,7 @@ def test_partition_resolves_roles_and_directions(
     assert {link for action in actions for link in action.links} == dropped
 
 
+@pytest.mark.slow
 def test_raft_without_a_majority_in_any_group_serves_nothing_and_passes() -> None:
     history = run_passing(make_plan(THREE_GROUPS, system="raft", nodes=5))
     served = [call.last_op.time / SECOND for call in history.calls if call.is_ok]
@@ -249,6 +252,7 @@ def test_number_that_looks_like_milliseconds_gets_a_warning(
     assert len(caught) == 1
 
 
+@pytest.mark.slow
 def test_default_rate_is_bounded() -> None:
     assert 400 < len(run_passing(make_plan()).calls) < 600
 
@@ -262,6 +266,7 @@ def test_saved_plan_keeps_its_rate(rate: Any, built_in: float, custom: float) ->
     assert (saved.resolve_rate(0), saved.resolve_rate(20)) == (built_in, custom)
 
 
+@pytest.mark.slow
 def test_summary_has_the_plans_word_and_says_what_the_nodes_are(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

@@ -136,7 +136,7 @@ def is_seen_by_clients(plan: Plan, seed: int) -> bool:
 @pytest.mark.parametrize(
     "bug",
     list_variant_params(
-        REPRODUCERS, ci=["longer-log-wins", "write-outlives-leader", "restart-ends-join"]
+        REPRODUCERS, slow=["longer-log-wins", "write-outlives-leader", "restart-ends-join"]
     ),
 )
 def test_clients_observe_the_bug_only_after_both_events(bug: str) -> None:

@@ -187,7 +187,7 @@ REPRODUCERS = {  # Maps a bug to a seed and a plan that expose it.
 
 
 @pytest.mark.parametrize(
-    "bug", list_variant_params(REPRODUCERS, ci=["snapshot-without-members", "learners-count"])
+    "bug", list_variant_params(REPRODUCERS, slow=["snapshot-without-members", "learners-count"])
 )
 def test_rare_bug_is_detected_black_box_while_correct_store_passes(
     bug: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -118,7 +118,7 @@ REPRODUCERS = {
 
 
 @pytest.mark.parametrize(
-    "bug", list_variant_params(REPRODUCERS, ci=["fuzzy-snapshot", "refusal-at-head"])
+    "bug", list_variant_params(REPRODUCERS, slow=["fuzzy-snapshot", "refusal-at-head"])
 )
 def test_rare_bug_is_detected_black_box_while_correct_system_passes(
     bug: str, monkeypatch: pytest.MonkeyPatch

@@ -55,7 +55,6 @@ def test_outage_during_a_fault_is_shown_and_can_be_bounded() -> None:
         assert "during kill all" in result.evidence.longest_outage
 
 
-@pytest.mark.quick
 @pytest.mark.parametrize("timeout", ["1s", "60s"])
 @pytest.mark.parametrize("hang", [100 * MS, 50 * SECOND])
 def test_one_write_must_not_hang_after_the_faults(

@@ -19,14 +19,22 @@ from weaklink.harness.runner.run_options import RunOptions
 
 PLANS = list_plans_in(ROOT / "plans/zookeeper/recipes")
 # One plan for each recipe.
-CI_NAMES = ("barrier", "config", "counter", "election", "list-append", "lock-fencing", "queue")
-CI_PLANS = [path for path in PLANS if path.stem in CI_NAMES]
+SLOW_SUITE_NAMES = (
+    "barrier",
+    "config",
+    "counter",
+    "election",
+    "list-append",
+    "lock-fencing",
+    "queue",
+)
+SLOW_SUITE_PLANS = [path for path in PLANS if path.stem in SLOW_SUITE_NAMES]
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 MAX_OPS = 2000
 
 
 @pytest.mark.parametrize(
-    "path", list_variant_params(PLANS, ci=CI_PLANS), ids=lambda path: path.stem
+    "path", list_variant_params(PLANS, slow=SLOW_SUITE_PLANS), ids=lambda path: path.stem
 )
 def test_recipe_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):

@@ -49,7 +49,6 @@ def test_start_up_does_not_excuse_an_outage_that_an_early_fault_causes(tmp_path:
     assert result.results["limits"].has_code("outage-too-long")
 
 
-@pytest.mark.quick
 def test_safe_but_unavailable_system_gets_advice_that_works(tmp_path: Path) -> None:
     plan = {
         "system": {"name": "craq", "managers": 1, "ensemble": 0},
@@ -65,7 +64,6 @@ def test_safe_but_unavailable_system_gets_advice_that_works(tmp_path: Path) -> N
     assert run(tmp_path, thresholds={"min_ok_ops_during_faults": 0}, **plan).exit_code == EXIT_OK
 
 
-@pytest.mark.quick
 def test_lock_holder_that_oversleeps_is_no_outage(tmp_path: Path) -> None:
     workload = {"name": "zookeeper-lock", "pause_probability": 0.5}
     result = run(tmp_path, system="zookeeper", workload=workload, time_limit="20s")

@@ -48,6 +48,7 @@ def has_znode_execution(holders: Sequence[ZnodeHolder]) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("checker", "acquire", "release"),
     [

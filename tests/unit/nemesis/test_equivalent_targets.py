@@ -7,6 +7,7 @@ from itertools import combinations
 from random import Random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
@@ -138,6 +139,7 @@ def assert_effect_of_named_nodes(layout: Layout, word: str, options: dict[str, A
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(layouts(), WORDS, LINK_OPTIONS)
 def test_network_fault_has_the_effect_of_the_named_nodes(
@@ -146,6 +148,7 @@ def test_network_fault_has_the_effect_of_the_named_nodes(
     assert_effect_of_named_nodes(layout, word, options)
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(layouts(), WORDS, NODE_OPTIONS)
 def test_node_fault_has_the_effect_of_the_named_nodes(
@@ -154,12 +157,14 @@ def test_node_fault_has_the_effect_of_the_named_nodes(
     assert_effect_of_named_nodes(layout, word, options)
 
 
+@pytest.mark.slow
 @given(layouts(), LINK_OPTIONS | NODE_OPTIONS)
 def test_role_beside_a_node_has_the_effect_of_both(layout: Layout, options: dict[str, Any]) -> None:
     effects = list_effects(layout, options, targets={"together": ["n1", layout.qualify("leader")]})
     assert effects == list_effects(layout, options, targets=sorted({"n1", layout.leader}))
 
 
+@pytest.mark.slow
 @given(
     layouts(),
     WORDS.filter(lambda word: word not in ("all", "quorum-safe")),

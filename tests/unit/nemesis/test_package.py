@@ -217,6 +217,7 @@ PACKAGE_ENTRIES = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(PACKAGE_ENTRIES, st.integers(1, 5), st.integers(0, 2), st.integers(0, 99))
 def test_any_combination_of_packages_is_healed_at_end_of_run(entries, nodes, managers, seed):
@@ -235,6 +236,7 @@ def test_any_combination_of_packages_is_healed_at_end_of_run(entries, nodes, man
         assert report.state != "skipped" or report.reason
 
 
+@pytest.mark.slow
 @settings(max_examples=10, deadline=None)
 @given(PACKAGE_ENTRIES, st.integers(0, 99))
 def test_same_seeds_make_the_same_faults(entries, seed):

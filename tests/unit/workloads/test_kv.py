@@ -103,6 +103,7 @@ def test_required_operations_depend_on_key_kinds():
     assert make_workload(kinds=["register"], cas_ratio=0).required_operations == {"read", "write"}
 
 
+@pytest.mark.slow
 def test_correct_store_is_linearizable_despite_lost_responses(
     seeds: Seeds,
 ):
@@ -121,6 +122,7 @@ def test_duplicated_operation_is_detected(kind, expected_message):
     assert result.verdict == "invalid" and expected_message in result.message
 
 
+@pytest.mark.slow
 def test_indeterminate_increments_are_counted_when_needed():
     result = check(
         run_workload(make_workload(kinds=["counter"], keys=1), 4, failing=0.3), KvModel()

@@ -179,6 +179,7 @@ def test_final_reads_have_a_retry_limit():
     assert Counter(op.node for op in get_invocations(history)) == dict.fromkeys(NODES, 40)
 
 
+@pytest.mark.slow
 def test_same_seed_same_operations():
     assert run_workload(make_workload("cas-register")) == run_workload(
         make_workload("cas-register")

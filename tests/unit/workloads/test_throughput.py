@@ -38,6 +38,7 @@ def test_first_threads_only_write_and_the_others_only_read() -> None:
     assert len(set(values)) == len(values)
 
 
+@pytest.mark.slow
 def test_write_rate_is_independent_of_readers() -> None:
     counts = Counter(op.f for op in generate_invocations(10, writers=2, write_rate=30))
     assert 270 < counts["write"] < 330 and counts["read"] == 4000

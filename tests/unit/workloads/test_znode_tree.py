@@ -73,6 +73,7 @@ def history() -> list[Op]:
     return run_workload(make_workload())
 
 
+@pytest.mark.slow
 def test_most_operations_succeed_and_each_error_occurs(history):
     for f in ("create", "setData", "delete", "getData", "getChildren", "multi"):
         counts = count_outcomes(history, f)
@@ -115,6 +116,7 @@ def test_tree_stays_small():
     assert 5 < len(service.server.znodes) < 50
 
 
+@pytest.mark.slow
 def test_operation_ratios_are_respected():
     history = get_invocations(
         run_workload(
@@ -129,6 +131,7 @@ def test_operation_ratios_are_respected():
     assert abs(sum(op.node is not UNSET for op in reads) / len(reads) - 0.3) < 0.07
 
 
+@pytest.mark.slow
 def test_sync_is_followed_by_read_on_same_process_and_node(history):
     pinned = 0
     for index, op in enumerate(history):
@@ -144,6 +147,7 @@ def test_sync_is_followed_by_read_on_same_process_and_node(history):
     assert pinned > 5
 
 
+@pytest.mark.slow
 def test_rare_operations_succeed_often_enough_for_a_verdict(seeds):
     for seed in seeds(3):
         workload = make_workload(seed, syncs=1e-9, multis=1e-9, closes=1e-9)
@@ -176,6 +180,7 @@ def test_required_operations_depend_on_options():
     assert list(make_workload().checkers) == ["zookeeper"]
 
 
+@pytest.mark.slow
 def test_writes_still_succeed_when_many_responses_are_lost():
     assert (
         count_outcomes(run_workload(make_workload(), timeout_probability=0.3), "setData")["ok"] > 20

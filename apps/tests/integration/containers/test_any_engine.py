@@ -78,7 +78,7 @@ def interrupt(process: subprocess.Popen[str]) -> str:
     return errors
 
 
-@on_engines(REMOTE_TCP, ci=REMOTE_TCP)
+@on_engines(REMOTE_TCP, slow=REMOTE_TCP)
 def test_interrupted_run_has_exposed_nothing_and_saves_its_history(engine: EngineSession) -> None:
     engine.write_files(PROJECT)
     process = start_long_run(engine)

@@ -37,7 +37,7 @@ volumes: {data: {}}
 """
 
 
-@on_engines(DOCKER, DOCKER_GROUP, PODMAN, ci=DOCKER_GROUP)
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, slow=DOCKER_GROUP)
 def test_command_does_not_start_the_users_project(engine: EngineSession) -> None:
     run_tests = shlex.join([*find_compose(), "run", "--rm", "tests"])
     socket = SOCKETS[ENGINE_KINDS[engine.situation]]

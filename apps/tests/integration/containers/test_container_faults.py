@@ -112,7 +112,7 @@ def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSessio
     assert "No space left" in (engine.directory / result.directory / "api1/node.log").read_text()
 
 
-@on_engines(DOCKER, DOCKER_GROUP, PODMAN, REMOTE_SOCKET, REMOTE_TCP, ci=DOCKER_GROUP)
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, REMOTE_SOCKET, REMOTE_TCP, slow=DOCKER_GROUP)
 def test_pytest_fixture_injects_faults(engine: EngineSession) -> None:
     engine.write_files({**LEDGER, "test_ledger.py": FIXTURE_TESTS})
     result = engine.run("pytest", "test_ledger.py", "--basetemp=runs")

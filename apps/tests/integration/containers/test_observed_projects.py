@@ -64,7 +64,7 @@ SHOP = {
 SWEEP = ("--step=POST /orders", "--effect=lose-reply", "--jobs=1", "--", "python", "e2e.py")
 
 
-@on_engines(DOCKER, PODMAN, ci=DOCKER)
+@on_engines(DOCKER, PODMAN, slow=DOCKER)
 def test_init_finds_the_job_and_the_open_port_in_one_attempt(engine: EngineSession) -> None:
     services = f"""
       web: {{{SERVER}, ports: ["5678:5678", "8000:8000"]}}

@@ -44,7 +44,7 @@ def write_project(
     )
 
 
-@on_engines(DOCKER, PODMAN, REMOTE_TCP, ci=DOCKER)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP, slow=DOCKER)
 def test_suggested_stubs_answer_the_blocked_calls(engine: EngineSession) -> None:
     calls = "https://api.pay.example/ http://tax.example:8080/ smtps://mail.example:465"
     write_project(engine, {}, calls, strict="")

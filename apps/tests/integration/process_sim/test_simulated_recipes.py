@@ -23,7 +23,7 @@ RECIPES.remove(HOLDING_RECIPE)
 
 @pytest.mark.linux
 @pytest.mark.parametrize(
-    "recipe", list_variant_params(RECIPES, ci=RECIPES[:2]), ids=lambda recipe: recipe.file_name
+    "recipe", list_variant_params(RECIPES, slow=RECIPES[:2]), ids=lambda recipe: recipe.file_name
 )
 def test_simulated_recipe_gives_the_stated_verdicts(
     recipe: Recipe, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -71,7 +71,7 @@ def run_shop(
     return run_plan(built, RunOptions(results_dir=directory / "results"))
 
 
-@pytest.mark.parametrize("kind", list_variant_params(PROPERTIES, ci=["eventually"]))
+@pytest.mark.parametrize("kind", list_variant_params(PROPERTIES, slow=["eventually"]))
 def test_late_duplicate_is_found_after_a_quick_retry(tmp_path: Path, kind: str) -> None:
     result = run_shop(tmp_path, "fresh-key", LOSE_RESPONSE, kind)
     assert result.results["charged"].has_code(FindingCode.PROPERTY_ITEMS_DUPLICATED)

@@ -162,7 +162,7 @@ def test_stub_that_is_never_called_is_a_gap(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("driver", DRIVERS[:2])
-@pytest.mark.quick
+@pytest.mark.slow
 @pytest.mark.linux
 def test_call_is_applied_although_its_response_is_lost(
     driver: dict[str, Any], tmp_path: Path

@@ -85,7 +85,7 @@ def run_shop(
 
 @pytest.mark.parametrize("mode", ["backoff", "exit"])
 @pytest.mark.parametrize(
-    "effect", list_variant_params(["outage", "silence", "persistent-error"], ci=["outage"])
+    "effect", list_variant_params(["outage", "silence", "persistent-error"], slow=["outage"])
 )
 def test_program_that_resumes_late_passes(tmp_path: Path, effect: str, mode: str) -> None:
     result = run_shop(tmp_path, mode, make_step_fault(effect))

@@ -44,7 +44,7 @@ def draw_names(rng: random.Random) -> Names:
     return Names(*operations, *paths, *rng.sample(MEMBERS, 4), rng.choice(TEXTS))
 
 
-@pytest.mark.parametrize("seed", list_seed_params(APPLICATIONS, quick=2, slow=3, nightly=8))
+@pytest.mark.parametrize("seed", list_seed_params(APPLICATIONS, quick=0, slow=3, nightly=8))
 @pytest.mark.linux
 def test_renaming_never_switches_the_verdict(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)

@@ -53,6 +53,7 @@ def archive(root: Path) -> bytes:
     return output.getvalue()
 
 
+@pytest.mark.slow
 def test_every_version_of_a_changing_tree_is_restored(tree: Tree) -> None:
     rng = random.Random(1)
     (tree.root / "directory").mkdir(mode=0o750)

@@ -147,6 +147,7 @@ def test_most_specific_restart_policy_applies(options: dict[str, Any], restarted
     } == restarted
 
 
+@pytest.mark.slow
 def test_plan_replaces_an_outside_server_with_a_service() -> None:
     services = SHOP | {"api": {"environment": {"DSN": "postgres://db.example.com/shop"}}}
     assert option_errors(build, services) == [("compose", "external-reference")]
@@ -162,6 +163,7 @@ def test_shell_variables_do_not_reach_the_file(monkeypatch: pytest.MonkeyPatch) 
     assert system.container_project.ignored_variables == ("A",)
 
 
+@pytest.mark.slow
 def test_changed_env_file_is_read_again() -> None:
     build({"api": {"environment": {"A": "$A"}}})
     for version in (1, 2):

@@ -95,6 +95,7 @@ def test_live_plan_that_cannot_use_relays_is_rejected(keys: dict[str, Any]) -> N
         load_plan(driver="live", **keys)
 
 
+@pytest.mark.slow
 def test_fuzzer_varies_the_effect_and_keeps_the_scope() -> None:
     plan = load_plan(driver="sim")
     sampler = FaultSampler(ResolvedPlan(plan), [plan], Random(0))

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 
+@pytest.mark.slow
 def test_service_faults_name_their_service_and_use_no_role_triggers() -> None:
     base = [load_plan(find_bundled_plan("fixed/saq"), ["driver=sim"])]
     faults = [fault for seed in range(24) for fault in generate_plan(base, seed).nemesis]

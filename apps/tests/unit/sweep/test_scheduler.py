@@ -222,6 +222,7 @@ class ModelSweep:
         )
 
 
+@pytest.mark.slow
 def test_verdicts_depend_neither_on_the_order_of_runs_nor_on_an_expiry(seeds: Seeds) -> None:
     for seed in seeds(40):
         rng = Random(seed)

@@ -81,6 +81,7 @@ def test_command_replaces_operations_and_the_properties_that_need_them(file: Pat
     assert build_plan(plan).nodes == ("api1",)
 
 
+@pytest.mark.slow
 def test_compose_file_gets_the_system_of_init(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     try:
         find_compose()

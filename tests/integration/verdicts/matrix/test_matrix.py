@@ -30,7 +30,13 @@ CORRECT = (
     Behavior.FIRST_ELECTION,
 )
 BROKEN = tuple(behavior for behavior in Behavior if behavior not in CORRECT)
-LIVE_IN_CI = (
+# `make test` simulates every behavior once for each system, with these faults and clients.
+QUICK_SETTINGS = (
+    ("raft", "same-node", "in-turn"),
+    ("zookeeper", "other-node", "pinned"),
+    ("craq", "no-fault", "failing-over"),
+)
+SLOW_LIVE_CASES = (
     "program/live/register/fatal-signal/other-node/pinned",
     "adapter/live/append/leader-only-reads/same-node/pinned",
     "adapter/live/register/lagging-follower/no-fault/in-turn",
@@ -43,9 +49,11 @@ SHORT_WAIT = 10 * SECOND
 def list_params(behaviors: tuple[Behavior, ...]) -> list[object]:
     params: list[object] = []
     for combination in list_combinations(behaviors):
-        marks = [pytest.mark.quick]
+        marks = []
+        if (combination.system, combination.context, combination.clients) in QUICK_SETTINGS:
+            marks = [pytest.mark.quick]
         if combination.driver == "live":
-            suite = pytest.mark.slow if str(combination) in LIVE_IN_CI else pytest.mark.real
+            suite = pytest.mark.slow if str(combination) in SLOW_LIVE_CASES else pytest.mark.real
             marks = [suite, pytest.mark.live]
         params.append(pytest.param(combination, id=str(combination), marks=marks))
     return params

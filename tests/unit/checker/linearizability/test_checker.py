@@ -416,6 +416,7 @@ def test_nemesis_and_watch_events_are_ignored() -> None:
     )
 
 
+@pytest.mark.slow
 def test_more_than_64_pending_writes_are_supported() -> None:
     lost = [[(i, 100 + i, "invoke", "write", i % 7)] for i in range(100)]
     reads = [ok_op(200 + 2 * i, 201 + 2 * i, 0, "read", i % 7) for i in range(60)]
@@ -464,6 +465,7 @@ def hard_and_easy_history() -> History:
     return build_history([(r[0], r[1], r[2], r[3], r[4], r[5]) for r in rows], *easy)
 
 
+@pytest.mark.slow
 def test_time_limit_gives_unknown_with_progress_and_hard_operations() -> None:
     history = hard_and_easy_history()
     ticks = iter(range(10**9))
@@ -487,6 +489,7 @@ def test_time_limit_gives_unknown_with_progress_and_hard_operations() -> None:
     assert all(history.ops[i].f == "cas" for i in undecided["hard"])
 
 
+@pytest.mark.slow
 def test_hard_keys_do_not_hide_a_violation_in_a_small_key() -> None:
     hard = [
         (op.time / 1e6, op.process + 10_000 * key, op.type, op.f, op.value, {"key": key})
@@ -548,6 +551,7 @@ def test_empty_history_is_linearizable() -> None:
     assert check_verdict(history_from_rows()) == Verdict.VALID
 
 
+@pytest.mark.slow
 def test_importing_the_checker_imports_nothing_heavy() -> None:
     code = (
         "import sys, weaklink; from weaklink import check, CasRegisterModel\n"

@@ -50,6 +50,7 @@ def all_shapes() -> list[Shape]:
     ]
 
 
+@pytest.mark.slow
 def test_verdict_of_generated_history_matches_its_certificate(seeds: Seeds) -> None:
     candidates = all_shapes()
     assert len(candidates) > 100

@@ -120,6 +120,7 @@ def test_append_list_key_is_checked_online() -> None:
     assert feed_history(history, KvModel()).alarm is not None
 
 
+@pytest.mark.slow
 def test_subprocess_monitor_raises_alarm_and_exits() -> None:
     watcher = LinearizabilityChecker(CasRegisterModel()).create_online_checker(in_subprocess=True)
     try:

@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from tests.support.oracles import linearizability
@@ -31,6 +32,7 @@ def valid_histories(
             yield rng, model, history
 
 
+@pytest.mark.slow
 def test_dropping_a_response_keeps_history_valid(seeds: Seeds) -> None:
     tried = 0
     for rng, model, history in valid_histories(seeds(150), "forget"):
@@ -51,6 +53,7 @@ def test_dropping_a_response_keeps_history_valid(seeds: Seeds) -> None:
     assert tried > seeds.case_count / 8
 
 
+@pytest.mark.slow
 def test_prefix_of_valid_history_is_valid(seeds: Seeds) -> None:
     tried = 0
     for rng, model, history in valid_histories(seeds(150), "until"):
@@ -68,6 +71,7 @@ def test_read_may_see_write_with_same_time_later_in_file() -> None:
     assert check(History(read), "register").verdict == Verdict.INVALID
 
 
+@pytest.mark.slow
 def test_delaying_responses_keeps_history_valid(seeds: Seeds) -> None:
     tried = 0
     for _, model, history in valid_histories(seeds(150), "later"):
@@ -128,6 +132,7 @@ def simulate_correct_register(
     return History([replace(op, index=i) for i, (_, _, _, op) in enumerate(lines)])
 
 
+@pytest.mark.slow
 def test_correct_register_causes_no_false_positive(seeds: Seeds) -> None:
     for seed in seeds(30):
         rng = random.Random(seed)

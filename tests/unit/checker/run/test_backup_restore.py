@@ -116,6 +116,7 @@ def simulate_restored_register(rng: Random, *, stale_backup: bool) -> History:
     return history_from_rows(*sorted(rows, key=lambda row: row[0]))
 
 
+@pytest.mark.slow
 def test_backup_must_contain_all_acknowledged_writes(seeds: Seeds) -> None:
     verdicts = set()
     for seed in seeds(30):

@@ -78,6 +78,7 @@ def test_lasting_defect_fails(defect: str, error: str, workload: Any) -> None:
     assert verdict == f"invalid {code}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("time_limit", ["3s", "6s", "20s"])
 @pytest.mark.parametrize("defect", ["all", "writes at a node", "one key"])
 @pytest.mark.parametrize(
@@ -100,6 +101,7 @@ def test_defect_that_ends_is_timed(
     assert judge(script, time_limit=time_limit, **keys) == verdict
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "verdict"), [(4, "pass"), (8, "invalid recovered-late")])
 def test_node_that_cannot_reach_one_shard_is_timed(seconds: int, verdict: str) -> None:
     def script(request: StoreRequest) -> Any:
@@ -130,11 +132,13 @@ def test_node_behind_clients_that_fail_over_must_serve_its_final_reads(has_basel
     assert verdict == "invalid node-stopped-serving"
 
 
+@pytest.mark.slow
 def test_system_must_still_create_keys() -> None:
     verdict = judge(lambda request: request.is_after and request.is_new_key and "status-500")
     assert verdict.startswith("invalid")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("defect", ["writes", "one key", "writes of a key"])
 def test_outage_does_not_begin_at_an_error_of_the_start_up(defect: str) -> None:
     is_hit, _ = LASTING_DEFECTS[defect]
@@ -150,6 +154,7 @@ def test_outage_does_not_begin_at_an_error_of_the_start_up(defect: str) -> None:
     )
 
 
+@pytest.mark.slow
 def test_stacks_come_from_all_nodes_unless_some_serve(monkeypatch: pytest.MonkeyPatch) -> None:
     dump_stacks = Mock(wraps=DumpStacksCommand)
     monkeypatch.setattr(generators, "DumpStacksCommand", dump_stacks)
@@ -159,11 +164,13 @@ def test_stacks_come_from_all_nodes_unless_some_serve(monkeypatch: pytest.Monkey
     dump_stacks.assert_called_with(("n1", "n2", "n3"))
 
 
+@pytest.mark.slow
 def test_key_that_only_the_baseline_wrote_is_checked_again() -> None:
     verdict = judge(lambda request: request.is_after and request.op.key == 6 and "status-500")
     assert verdict == "invalid key-unavailable"
 
 
+@pytest.mark.slow
 def test_system_that_never_creates_keys_gets_no_fault_and_no_verdict() -> None:
     def script(request: StoreRequest) -> Any:
         return request.op.key > 5 and "status-404"
@@ -174,12 +181,14 @@ def test_system_that_never_creates_keys_gets_no_fault_and_no_verdict() -> None:
     assert judge(script, workload=FIXED_KEYS) == "pass"
 
 
+@pytest.mark.slow
 def test_measured_refusal_may_move_with_the_leader() -> None:
     run, _ = run_script(refuse_at_followers, limits=[{"p95": "100ms"}], time_limit="12s")
     assert run.exit_code == 0, run.summary
     assert "status-503" in run.evidence.recovery
 
 
+@pytest.mark.slow
 def test_follower_that_refuses_gets_no_note() -> None:
     _, history = run_script(lambda request: request.node != "n1" and "status-421")
     assert not warn_uniform_failures(history)
@@ -197,6 +206,7 @@ def test_followers_do_not_excuse_each_other(error: str) -> None:
     assert judge(script) == "invalid node-stopped-serving"
 
 
+@pytest.mark.slow
 def test_some_node_must_serve_what_the_others_refuse() -> None:
     verdict = judge(
         lambda request: "status-503" if request.is_after else refuse_at_followers(request)
@@ -204,6 +214,7 @@ def test_some_node_must_serve_what_the_others_refuse() -> None:
     assert verdict == "invalid service-stopped"
 
 
+@pytest.mark.slow
 def test_refusals_of_all_nodes_breach_a_limit() -> None:
     def script(request: StoreRequest) -> Any:
         return "status-503" if 0 <= request.age_s < 3 else refuse_at_followers(request)
@@ -212,6 +223,7 @@ def test_refusals_of_all_nodes_breach_a_limit() -> None:
     assert verdict == "invalid latency-too-high, invalid outage-too-long"
 
 
+@pytest.mark.slow
 def test_refusal_is_measured_for_one_operation() -> None:
     def script(request: StoreRequest) -> Any:
         return (request.is_after or is_write(request)) and refuse_at_followers(request)
@@ -219,6 +231,7 @@ def test_refusal_is_measured_for_one_operation() -> None:
     assert judge(script) == "invalid node-stopped-serving"
 
 
+@pytest.mark.slow
 def test_error_of_the_start_up_is_no_refusal() -> None:
     def script(request: StoreRequest) -> Any:
         is_starting = request.op.time < 1500 * MS
@@ -227,6 +240,7 @@ def test_error_of_the_start_up_is_no_refusal() -> None:
     assert judge(script) == "invalid node-stopped-serving"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("has_baseline", "verdict"), [(True, "invalid node-stopped-serving"), (False, "pass")]
 )
@@ -237,16 +251,19 @@ def test_as_many_nodes_must_serve_as_in_the_baseline(has_baseline: bool, verdict
     assert judge(script, has_baseline=has_baseline) == verdict
 
 
+@pytest.mark.slow
 def test_without_a_baseline_a_refusal_must_be_declared() -> None:
     assert judge(refuse_at_followers, has_baseline=False) == "invalid node-stopped-serving"
     assert judge(refuse_at_followers, has_baseline=False, refusals="status-503") == "pass"
 
 
+@pytest.mark.slow
 def test_operation_that_never_worked_is_unknown_without_a_baseline() -> None:
     verdict = judge(lambda request: is_write(request) and "status-400", has_baseline=False)
     assert "unknown recovery-not-observed" in verdict and "invalid" not in verdict
 
 
+@pytest.mark.slow
 def test_silent_standby_is_a_gap_that_hides_no_failure() -> None:
     def standby(request: StoreRequest) -> Any:
         return request.node == "n3" and "unavailable"
@@ -259,6 +276,7 @@ def test_silent_standby_is_a_gap_that_hides_no_failure() -> None:
     assert judge(two_down) == "invalid node-stopped-serving"
 
 
+@pytest.mark.slow
 def test_node_that_fails_at_random_after_a_fault_does_not_pass(seeds: Seeds) -> None:
     def script(request: StoreRequest) -> Any:
         is_hit = request.is_after and request.node == "n2" and request.rng.random() < 0.4
@@ -268,6 +286,7 @@ def test_node_that_fails_at_random_after_a_fault_does_not_pass(seeds: Seeds) -> 
         assert judge(script, seed=seed).startswith("invalid")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_system_that_always_sheds_load_does_not_fail(seed: int) -> None:
     def script(request: StoreRequest) -> Any:
@@ -328,6 +347,7 @@ def test_service_check_does_not_meet_the_thresholds() -> None:
     assert verdict == "unknown too-few-operations"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("defect", "seconds", "verdict"),
     [
@@ -348,6 +368,7 @@ def test_workload_without_a_sequence_must_succeed_again(
     assert judge(script, workload=NO_SEQUENCE, time_limit="4s") == verdict
 
 
+@pytest.mark.slow
 def test_history_without_a_service_check_gets_only_figures() -> None:
     _, history = run_script(lambda request: request.is_after and "status-500")
     imported = History([op for op in history.ops if op.process != "watch"])
@@ -386,6 +407,7 @@ def test_only_a_removed_member_need_not_serve(removed: str, added: int, verdict:
     assert AvailabilityChecker().check(history, UnlimitedBudget()).verdict == verdict
 
 
+@pytest.mark.slow
 def test_final_reads_that_are_abandoned_at_a_silent_node_fail() -> None:
     verdict = judge(
         lambda request: request.op.node == "n2" and "timeout",
@@ -412,6 +434,7 @@ def test_successive_leaders_do_not_count_as_several_servers(term_ms: int) -> Non
     assert judge(script) == "pass"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("message", "verdict"), [("NOTLEADER n3", "pass"), ("ERR disk", "invalid node-stopped-serving")]
 )
@@ -431,6 +454,7 @@ def test_each_retired_key_must_still_be_writable() -> None:
     assert judge(script, workload=workload) == "invalid key-unavailable"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("serves_cas", "verdict"), [(True, "pass"), (False, "invalid service-stopped")]
 )

@@ -76,6 +76,7 @@ def test_other_anomaly_is_reported(kind: str, other: str) -> None:
     assert other in result.data["names"] and kind not in result.data["names"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", ["strict", "strong-session-si", "linearizable-keys"])
 @pytest.mark.parametrize("kind", READ_ANOMALIES)
 @pytest.mark.parametrize("seen", ["", "1", "2", "128"])

@@ -237,6 +237,7 @@ def test_realtime_anomaly_reports_time_gap_and_active_fault() -> None:
     assert "after kill" in (result.message or "")
 
 
+@pytest.mark.slow
 def test_handles_many_readers_and_many_unobserved_writers() -> None:
     readers = [list_txn(i, 0, 9, "rx") for i in range(300)]
     writers = [

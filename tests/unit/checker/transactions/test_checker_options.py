@@ -98,6 +98,7 @@ def test_stale_read_is_serializable_but_not_linearizable_per_key() -> None:
     assert "so not linearizable for each key: T1 had returned 1 ms before T2" in str(result.message)
 
 
+@pytest.mark.slow
 def test_linearizable_keys_agree_with_brute_force() -> None:
     verdicts = Counter[bool]()
     for seed in SEEDS:
@@ -133,6 +134,7 @@ def _replace_values(
     ]
 
 
+@pytest.mark.slow
 def test_rewritten_initial_value_agrees_with_brute_force() -> None:
     verdicts = Counter[bool]()
     for seed in SEEDS:
@@ -266,6 +268,7 @@ def test_disallowed_element_is_reported_with_unfiltered_list(seen: str) -> None:
     assert f"as [{', '.join(seen)}], with 9, which was never written" in str(result.message)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "store_class", transactional_database.STORE_TYPES, ids=lambda store_class: store_class.__name__
 )

@@ -64,6 +64,7 @@ def survey_and_confirm(history: History) -> set[str]:
     return {name for name, _ in examples}
 
 
+@pytest.mark.slow
 def test_no_anomaly_hides_another() -> None:
     for first, second in combinations(EXAMPLES, 2):
         assert find_kinds(make_concurrent(*EXAMPLES[first], *EXAMPLES[second])) == {first, second}
@@ -107,6 +108,7 @@ def test_valid_history_is_not_surveyed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert not find_kinds(make_concurrent(*EXAMPLES["lost-update"]), "read committed")
 
 
+@pytest.mark.slow
 def test_names_agree_with_brute_force(seeds: Seeds) -> None:
     for seed in seeds(60):
         rng = Random(seed)

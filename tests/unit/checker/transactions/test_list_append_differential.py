@@ -126,6 +126,7 @@ def assert_agrees_with_oracle(history: History) -> str:
     return str(check_history(history).data["strongest"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "store_class", transactional_database.STORE_TYPES, ids=lambda store_class: store_class.__name__
 )
@@ -187,6 +188,7 @@ def test_own_append_diverges_only_once_another_transaction_reads_it(
     assert anomaly in result.data["names"]
 
 
+@pytest.mark.slow
 def test_rolled_back_appends_do_not_hide_dirty_writes(seeds: Seeds) -> None:
     profile = TxnClientProfile(processes=4, keys=2, loss_probability=0, abort_probability=0.3)
     verdicts = set()
@@ -224,6 +226,7 @@ def test_null_list_element_is_reported_as_phantom(seen: list[Any]) -> None:
     assert result.data["names"] == {"phantom": 1}
 
 
+@pytest.mark.slow
 def test_correct_database_has_no_false_positives(seeds: Seeds) -> None:
     for seed in seeds(80):
         rng = Random(seed)
@@ -242,6 +245,7 @@ def test_correct_database_has_no_false_positives(seeds: Seeds) -> None:
         assert result.verdict == Verdict.VALID, result.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("store_class", "allowed", "expected", "satisfied_level"),
     [

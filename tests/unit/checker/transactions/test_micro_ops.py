@@ -94,6 +94,7 @@ def test_list_keys_are_inferred_from_reads_alone(
     assert parsed.is_list_append == (read_value != "1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", ["append", "w"])
 def test_keys_and_values_of_any_type_are_parsed_from_columns(
     write: str, seeds: Seeds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

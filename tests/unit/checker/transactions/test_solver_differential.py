@@ -80,6 +80,7 @@ def test_small_histories_agree_with_brute_force(seeds: Seeds) -> None:
     assert all(few < satisfied[level.name] < seeds.case_count - few for level in LEVELS), satisfied
 
 
+@pytest.mark.slow
 def test_dirty_writes_agree_with_brute_force(seeds: Seeds) -> None:
     cases = (
         isolation_levels.generate_interleaved_txns(seed, write_locks=False) for seed in seeds(40)
@@ -88,6 +89,7 @@ def test_dirty_writes_agree_with_brute_force(seeds: Seeds) -> None:
     assert 0 < satisfied["read uncommitted"] < seeds.case_count
 
 
+@pytest.mark.slow
 def test_store_with_write_locks_satisfies_read_uncommitted(seeds: Seeds) -> None:
     for seed in seeds(100):
         txns = isolation_levels.generate_interleaved_txns(seed, write_locks=True)
@@ -107,6 +109,7 @@ def test_read_atomic_does_not_require_transitive_visibility() -> None:
     assert "strong snapshot isolation" not in satisfied
 
 
+@pytest.mark.slow
 def test_search_without_heuristics_agrees_with_brute_force(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
@@ -149,6 +152,7 @@ def test_expired_budget_makes_search_unknown() -> None:
     assert verdict.cause.code == FindingCode.TIME_LIMIT
 
 
+@pytest.mark.slow
 def test_verdicts_do_not_depend_on_how_transactions_are_numbered(seeds: Seeds) -> None:
     for seed in seeds(8):
         original = to_reads_from(isolation_levels.generate_txns(seed))
@@ -163,6 +167,7 @@ def test_verdicts_do_not_depend_on_how_transactions_are_numbered(seeds: Seeds) -
             ), isolation.name
 
 
+@pytest.mark.slow
 def test_checking_all_levels_matches_checking_each_level(seeds: Seeds) -> None:
     for seed in seeds(15):
         txns = isolation_levels.generate_txns(seed)

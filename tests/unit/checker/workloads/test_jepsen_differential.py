@@ -9,6 +9,7 @@ from itertools import combinations
 from random import Random
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
@@ -119,6 +120,7 @@ def test_counter_agrees_with_jepsen(seeds: Seeds) -> None:
     assert min(verdicts["valid"], verdicts["invalid"]) > CASE_COUNT / 10
 
 
+@pytest.mark.slow
 def test_set_full_agrees_with_jepsen(seeds: Seeds) -> None:
     verdicts = Counter[str]()
     for seed in seeds(CASE_COUNT):

@@ -215,6 +215,7 @@ def _drop_message(row: Row, message: int) -> Row:
     return process, type_, f, [["poll", polled]]
 
 
+@pytest.mark.slow
 def test_correct_logs_are_valid_and_lost_message_is_detected(seeds: Seeds) -> None:
     for seed in seeds(20):
         rows = random_valid_history(Random(seed))

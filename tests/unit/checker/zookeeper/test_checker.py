@@ -174,6 +174,7 @@ ANOMALIES_BY_BUG = {  # Bug: {expected anomaly: violated rule}.
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", ANOMALIES_BY_BUG)
 def test_seeded_bug_is_reported_with_expected_anomaly(bug: str) -> None:
     options = {"pipeline": 4, "unknown": 0.06} if bug == "passes-lost-write" else {}

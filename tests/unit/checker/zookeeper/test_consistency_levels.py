@@ -90,6 +90,7 @@ def test_sync_is_ignored_by_register_model() -> None:
     assert strongest_model(*parts)[0] == "linearizable"
 
 
+@pytest.mark.slow
 def test_each_model_implies_all_weaker_models(seeds: Seeds) -> None:
     strongest: Counter[str] = Counter()
     for seed in seeds(400):
@@ -291,6 +292,7 @@ def _state_matches_reply(state: ReplayTree, request: ZooKeeperCall) -> bool:
     return list(request.result) == [payload, state.stat(path)]
 
 
+@pytest.mark.slow
 def test_linearizability_by_zxids_agrees_with_the_search(seeds: Seeds) -> None:
     verdicts: Counter[str] = Counter()
     for seed in seeds(50):
@@ -307,6 +309,7 @@ def test_linearizability_by_zxids_agrees_with_the_search(seeds: Seeds) -> None:
     assert min(verdicts.values()) > seeds.case_count / 5, verdicts
 
 
+@pytest.mark.slow
 def test_strongest_model_is_found_for_history_with_zxids(seeds: Seeds) -> None:
     found = set()
     for seed in seeds([0, 6]):  # Seed 0 is also linearizable.

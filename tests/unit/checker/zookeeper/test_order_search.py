@@ -245,6 +245,7 @@ def test_reports_read_of_znode_that_was_never_created() -> None:
     )
 
 
+@pytest.mark.slow
 def test_expired_budget_makes_result_unknown() -> None:
     class ExpiredBudget:
         def exceeded_limit(self) -> Finding:

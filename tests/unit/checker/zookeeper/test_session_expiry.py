@@ -192,6 +192,7 @@ def simulate_expiry(reads_ms: list[int], lost: range, stall: range, delay_ms: in
     return deadline
 
 
+@pytest.mark.slow
 def test_verdicts_agree_with_a_model_of_the_leader(seeds: Seeds) -> None:
     for seed in seeds(100):
         rng = Random(seed)

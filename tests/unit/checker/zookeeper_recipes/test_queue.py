@@ -232,6 +232,7 @@ def random_valid_ops(rng: Random) -> list[Any]:
     return [*parts, empty_take(time + 200, time + 201, 9999)]
 
 
+@pytest.mark.slow
 def test_correct_histories_have_no_false_positives(seeds: Seeds) -> None:
     for seed in seeds(400):
         parts = random_valid_ops(Random(seed))
@@ -240,6 +241,7 @@ def test_correct_histories_have_no_false_positives(seeds: Seeds) -> None:
             assert result.verdict == "valid", (result.message, parts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutation", ["again", "never", "swapped"])
 def test_single_mutated_take_is_always_detected(mutation: str, seeds: Seeds) -> None:
     checked = 0

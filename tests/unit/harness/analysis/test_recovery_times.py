@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
+import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
@@ -75,6 +76,7 @@ def wait_for_service(
     return []
 
 
+@pytest.mark.slow
 def test_times_match_their_definition(seeds: Seeds) -> None:
     for seed in seeds(200):
         rng = Random(seed)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from random import Random
 
+import pytest
+
 from weaklink.harness.analysis.time_use import TimeUse, divide_run_clock
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.history import History
@@ -33,6 +35,7 @@ def make_history(responses: range, faults: list[tuple[int, int, bool]]) -> Histo
     )
 
 
+@pytest.mark.slow
 def test_division_agrees_with_a_count_of_seconds() -> None:
     rng = Random(0)
     for _ in range(300):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from random import Random
 
+import pytest
 from hypothesis import given, strategies as st
 from msgspec import Struct
 
@@ -93,6 +94,7 @@ def run(source: gen.GeneratorLike, concurrency: int, seed: int) -> list[Op]:
     )
 
 
+@pytest.mark.slow
 @given(composed_generators, st.integers(1, 4), seeds)
 def test_every_composition_produces_a_well_formed_history(source, concurrency, seed):
     """`gen.validate` checks each op. This checks indices, times and pairing."""
@@ -130,6 +132,7 @@ def test_phases_never_overlap(first, second, concurrency, seed):
         assert all(op.f == "second" for op in history[second_indices[0] :])
 
 
+@pytest.mark.slow
 @given(composed_generators, st.integers(1, 4), seeds)
 def test_running_a_composition_twice_gives_the_same_history(source, concurrency, seed):
     """Generators are immutable, so running one does not consume it."""

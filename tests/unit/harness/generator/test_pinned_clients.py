@@ -44,6 +44,7 @@ def thread_index(op: Op) -> int:
     return int(op.process) % 10
 
 
+@pytest.mark.slow
 def test_pinned_clients_idle_until_a_fault_and_then_use_its_node() -> None:
     pinned_ops = [op for op in run_invocations() if thread_index(op) >= 2]
     assert min(op.time for op in pinned_ops) > SECOND
@@ -61,6 +62,7 @@ def test_pinned_writes_are_spread_over_the_fault() -> None:
     assert times[1] - times[0] < 300 * MS and times[-1] - times[0] > 1500 * MS
 
 
+@pytest.mark.slow
 def test_write_only_workload_leaves_readers_idle() -> None:
     ops = run_invocations(workload={"name": "register", "read_ratio": 0})
     assert len(ops) > 50 and not [op for op in ops if thread_index(op) in (2, 3)]

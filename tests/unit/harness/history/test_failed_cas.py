@@ -52,6 +52,7 @@ def test_note_counts_the_unchecked_failures() -> None:
     assert "use --failed-cas-means-mismatch" in note
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["versioned-register", "kv-append"])
 def test_renamed_mismatches_agree_with_brute_force(name: str, seeds: Seeds) -> None:
     decided_by_failures = 0

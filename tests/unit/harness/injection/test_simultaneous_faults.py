@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, strategies as st
 
 from tests.unit.harness.injection.test_executor import ManualDriver
@@ -22,6 +23,7 @@ FAULTS = (
 )
 
 
+@pytest.mark.slow
 @given(st.sampled_from(FAULTS), st.data())
 def test_fault_reaches_all_its_nodes_before_it_waits_for_any(
     fault: str, data: st.DataObject

@@ -113,6 +113,7 @@ def test_power_failure_on_persist_precedes_the_sync():
     assert all(failure.evidence["lost"] for failure in failures)
 
 
+@pytest.mark.slow
 def test_trigger_that_never_fires_changes_nothing():
     never = {"fault": "kill", "trigger": {"sends": "TimeoutNow"}, "duration": "1s"}
     with_fault = run_history(make_plan(never))

@@ -91,6 +91,7 @@ def draw_texts(data: st.DataObject, key: str) -> list[str]:
     return data.draw(st.lists(st.sampled_from(VALUES[key]), min_size=1, max_size=2, unique=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", VALUES)
 @settings(max_examples=12)
 @given(workload=WORKLOADS, data=st.data())
@@ -116,6 +117,7 @@ def test_cell_and_override_give_the_plan_with_the_value_in_the_file(
         assert dump_plan(plan) == expected[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", VALUES)
 @settings(max_examples=12)
 @given(other_keys=st.lists(KEYS, max_size=2), workload=WORKLOADS, data=st.data())

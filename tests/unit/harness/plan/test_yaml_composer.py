@@ -48,6 +48,7 @@ def damage_plan(rng: Random) -> str:
     return text
 
 
+@pytest.mark.slow
 def test_damaged_plans_are_read_as_the_python_parser_reads_them(seeds: Seeds) -> None:
     for seed in seeds(150):
         text = damage_plan(Random(seed))

@@ -102,6 +102,7 @@ def watch_history() -> History:
     return History(ops)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plot_kind", ["timeline", "anomaly"])
 def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) -> None:
     history = watch_history()
@@ -129,6 +130,7 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
     ]
 
 
+@pytest.mark.slow
 def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
     history = watch_history()
     path = tmp_path / "x.svg"

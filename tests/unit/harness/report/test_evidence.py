@@ -105,6 +105,7 @@ def test_setting_that_weakens_a_check_is_listed(
     check_setting_is_listed(changes, setting, check_turned_off)
 
 
+@pytest.mark.slow
 def test_disabled_check_is_shown_as_disabled_in_every_output(tmp_path: Path) -> None:
     setting = "driver_options.invariants"
     plan = load_plan(

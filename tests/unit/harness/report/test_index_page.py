@@ -209,6 +209,7 @@ def write_triage_page(root: Path) -> Path:
     return report.write_results_index(root)
 
 
+@pytest.mark.slow
 def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path) -> None:
     page = write_triage_page(tmp_path).read_text()
     assert (

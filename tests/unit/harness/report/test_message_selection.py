@@ -55,6 +55,7 @@ def test_only_messages_about_the_lost_value_are_selected(
     assert [sent.lost for sent in selection.messages] == [None, 4 * MS, None, 302 * MS]
 
 
+@pytest.mark.slow
 def test_message_log_over_decompressed_size_limit_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -169,6 +169,7 @@ def test_ops_without_index_are_indexed_by_position() -> None:
     assert {i: (call.invoke.index, call.invoke.process) for i, call in calls.items()} == {0: (0, 3)}
 
 
+@pytest.mark.slow
 def test_real_time_edge_is_plotted_once(tmp_path: Path, stale_read_anomaly: Any) -> None:
     history, anomaly = stale_read_anomaly
     old, new, _ = anomaly.counterexample

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.lost_writes import LostWritesChecker
@@ -31,6 +33,7 @@ def render_plots(directory: Path, sets: dict[str, list[int]]) -> list[str]:
     return [path.read_text() for _, path in write_replica_plots(directory, history, results, ())]
 
 
+@pytest.mark.slow
 def test_plots_show_what_each_replica_lacks(tmp_path: Path) -> None:
     elements, states = render_plots(tmp_path, {"n1": [1, 2, 3], "n2": [1, 3]})
     assert "lacks 0 of 3" in elements and "lacks 1 of 3" in elements

@@ -111,6 +111,7 @@ def test_abbreviated_lists_keep_the_elements_that_differ() -> None:
         assert shown in anomaly.description
 
 
+@pytest.mark.slow
 def test_plot_and_terminal_show_the_names_and_the_cited_micro_ops(tmp_path: Path) -> None:
     anomaly, calls = explain(build_ring(2, 4))
     plot_anomaly(tmp_path / "plot.svg", anomaly, calls, (), title="G1c", png=False)

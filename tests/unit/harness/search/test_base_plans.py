@@ -99,6 +99,7 @@ def test_override_that_fits_no_guarantee_is_an_error(assignment: str) -> None:
         load_system("etcd", assignment)
 
 
+@pytest.mark.slow
 def test_saved_variation_is_retried_only_under_the_same_promise() -> None:
     [base] = load_system("postgres", "workload=serializable").plans
     [unsafe] = load_system("postgres", "workload=serializable", "system.settings.fsync=off").plans
@@ -128,6 +129,7 @@ def test_plan_file_keeps_the_options_that_it_sets() -> None:
     assert any("heartbeat" in plan.system.options for plan in plans)
 
 
+@pytest.mark.slow
 def test_plan_declares_faults_settings_and_sizes(tmp_path: Path) -> None:
     base = make_plan(
         fuzz={
@@ -211,6 +213,7 @@ def test_option_of_another_guarantee_selects_that_one() -> None:
     assert notice.startswith("left out, because they need another value of nodes")
 
 
+@pytest.mark.slow
 def test_search_says_why_it_leaves_out_each_workload() -> None:
     lines = describe_search_space(load_system("galera", "workload=set").plans)
     similar, different = (line for line in lines if "other workloads" in line)

@@ -218,6 +218,7 @@ def test_invalid_listed_operations_are_rejected(workload: str, op: str, message:
         load_plan({"system": "raft", "workload": workload}, [f"ops=[{op}]"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("faults", "ops"), [(3, 1), (0, 11)])
 def test_candidate_with_more_faults_or_operations_is_rejected(faults: int, ops: int) -> None:
     """This holds even if the candidate is much smaller in the other dimension."""

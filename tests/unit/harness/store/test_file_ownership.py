@@ -119,6 +119,7 @@ def test_check_replaces_only_its_own_plots(tmp_path: Path) -> None:
     assert check_with_plots(plot_dir) == 254
 
 
+@pytest.mark.slow
 def test_report_does_not_mistake_a_user_png_for_its_thumbnail(tmp_path: Path) -> None:
     check_with_plots(tmp_path / "pictures")
     (thumbnail,) = tmp_path.glob("pictures/*/anomalies/*.png")

@@ -89,6 +89,7 @@ def test_history_recorded_before_a_crash_can_be_read(tmp_path: Path) -> None:
     assert (run.history.node_states, run.results) == ({}, {})
 
 
+@pytest.mark.slow
 def test_recorded_op_survives_sigkill_of_the_controller(tmp_path: Path) -> None:
     script = f"""
 import os, signal
@@ -198,6 +199,7 @@ def test_directory_name_depends_on_the_time_zone() -> None:
     assert format_directory_name(STARTED.astimezone(UTC)) == "20260228T170000.250+0000"
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_file_names_are_safe_and_cannot_escape_their_directory(text: str) -> None:
     name = sanitize_file_name(text)

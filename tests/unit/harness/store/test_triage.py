@@ -256,6 +256,7 @@ def test_unreadable_files_are_skipped(tmp_path: Path) -> None:
     assert [group.runs for group in load_triage(tmp_path).groups] == [10, 1]
 
 
+@pytest.mark.slow
 def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
     results = tmp_path / "results"
     outside = write_run(tmp_path, 0, plan="mine")

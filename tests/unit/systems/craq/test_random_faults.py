@@ -235,6 +235,7 @@ def test_shards_and_spares_are_correct_under_random_faults(name: str, seeds: See
         )
 
 
+@pytest.mark.slow
 def test_every_op_completes_without_faults() -> None:
     run = run_with_random_faults(1, kinds=("mend",), lasts=2 * SECOND)
     assert {op.type for op in run.client_ops} <= {INVOKE, OK, "fail"}
@@ -242,6 +243,7 @@ def test_every_op_completes_without_faults() -> None:
     assert_correct_and_recovered(run)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     # The first seed that exposes the bug. Others are tried in case the implementation changed.
     ("bug", "kinds", "seed"),

@@ -62,6 +62,7 @@ def make_program(scheme: str, **options: str) -> dict[str, Any]:
     return {"command": ["server", "{client}"], "client": {"sql": {"url": url, **options}}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "options", "allowed"),
     [

@@ -39,6 +39,7 @@ def test_raft_is_correct_under_random_faults(seeds: Seeds) -> None:
         assert run.recovery_time < 1 * SECOND
 
 
+@pytest.mark.slow
 def test_same_seed_gives_the_same_history() -> None:
     first = run_raft(3)
     second = run_raft(3)
@@ -55,6 +56,7 @@ def test_run_covers_every_operation_and_reads_from_every_node() -> None:
     assert readers == {"n1", "n2", "n3"}
 
 
+@pytest.mark.slow
 def test_cluster_is_available_with_two_of_five_nodes_down() -> None:
     from weaklink.harness.contracts.nemesis import KillNode
 

@@ -77,6 +77,7 @@ def test_node_that_missed_compacted_entries_catches_up_by_snapshot() -> None:
     assert len(state_digests(net)) == 1
 
 
+@pytest.mark.slow
 def test_snapshot_transfer_survives_loss_duplication_and_reordering(
     seeds: Seeds,
 ) -> None:

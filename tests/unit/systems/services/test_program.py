@@ -331,6 +331,7 @@ def test_program_name_ignores_shell_wrapper() -> None:
     assert make_program(command=command, client=READ_CLIENT).name == "kvd"
 
 
+@pytest.mark.slow
 def test_subprocess_client_is_restarted_after_exit() -> None:
     code = (
         "import json, sys\n"
@@ -526,6 +527,7 @@ def test_lock_transfer_and_queue_responses_map_to_op_outcomes() -> None:
     assert run_op(redis, b"*2\r\n$1\r\na\r\n$1\r\n5\r\n") == ("ok", {"a": 5})
 
 
+@pytest.mark.slow
 def test_pythonpath_is_extended_only_for_compatible_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

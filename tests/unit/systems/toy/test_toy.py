@@ -66,6 +66,7 @@ def simulate(nodes: int, seed: int, kind: str, **options: Any) -> StressRun:
     return StressRun(generator, SimDriver().drive(setup, generator, lambda status: None))
 
 
+@pytest.mark.slow
 def test_register_is_linearizable_without_faults(seeds: Seeds) -> None:
     for seed in seeds(3):
         run = simulate(1 + seed % 3, seed, "nothing")
@@ -75,6 +76,7 @@ def test_register_is_linearizable_without_faults(seeds: Seeds) -> None:
         assert len({dump.digest for dump in run.dumps}) == 1
 
 
+@pytest.mark.slow
 def test_partition_causes_detectable_split_brain(seeds: Seeds) -> None:
     for seed in seeds(4):
         run = simulate(2 + seed % 2, seed, "part")

@@ -129,6 +129,7 @@ def test_partitioned_follower_keeps_serving_stale_reads(seeds: Seeds) -> None:
         assert run.result.violation is None
 
 
+@pytest.mark.slow
 def test_sync_reads_at_partitioned_follower_fail_and_are_never_stale(seeds: Seeds) -> None:
     for seed in seeds(1):
         run = run_with_n3_isolated(seed, "sync")

@@ -287,6 +287,7 @@ class RandomEntryGenerator:
         return RaftEntry(1, session, seq, SessionTxn(rng.choice([9, 9, 9, 3]), prev, op), zxid)
 
 
+@pytest.mark.slow
 def test_repeated_snapshot_round_trips_do_not_change_behavior(seeds: Seeds) -> None:
     for seed in seeds(15):
         rng = Random(seed)

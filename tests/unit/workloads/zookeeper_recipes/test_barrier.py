@@ -140,6 +140,7 @@ def test_enter_times_out_without_other_participants():
 # The complete workload, with its generator
 
 
+@pytest.mark.slow
 def test_barrier_is_valid_with_crashed_and_paused_clients(seeds: Seeds):
     totals = Counter()
     for seed in seeds(2):
@@ -168,6 +169,7 @@ def test_threads_outside_a_complete_group_are_idle():
     assert {op.process % 5 for op in history.ops if isinstance(op.process, int)} == {0, 1, 2}
 
 
+@pytest.mark.slow
 def test_every_barrier_has_one_more_round_at_the_end():
     workload = make_workload()
     history, _ = run_recipe(workload, seconds=5)
@@ -196,6 +198,7 @@ def test_seeded_bugs_are_detected(name: str, checker: str):
     assert run_and_check(make_variant(name))[checker] == "invalid"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["barrier-watches-all", "barrier-sync-first"])
 def test_correct_variants_pass(name: str, seeds: Seeds):
     for seed in seeds(1):

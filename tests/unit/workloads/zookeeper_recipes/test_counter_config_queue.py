@@ -232,6 +232,7 @@ def _is_delete_response(message: Any) -> bool:
 # The complete workloads, with their generators
 
 
+@pytest.mark.slow
 @EACH_KIND
 def test_correct_recipe_is_valid_despite_lost_responses(kind: str, seeds: Seeds) -> None:
     unknown = 0

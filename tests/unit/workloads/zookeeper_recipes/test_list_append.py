@@ -45,6 +45,7 @@ def test_transactions_by_one_multi_are_strict_serializable(seeds: Seeds) -> None
         assert (result.data["unknown"] > 0) == (loss_probability > 0)
 
 
+@pytest.mark.slow
 def test_elements_are_unique_and_every_key_is_read_at_the_end() -> None:
     history, _ = run_recipe(make_workload(keys=3, writes_per_key="unlimited"), seconds=5)
     micro_ops = [micro_op for call in history.calls for micro_op in call.invoke.value]

@@ -302,6 +302,7 @@ def test_acquire_timeout_retries_unsent_delete():
 # The complete workloads, with their generators
 
 
+@pytest.mark.slow
 @EACH_KIND
 def test_fenced_lock_is_valid(kind: str, seeds: Seeds):
     seen: set[str] = set()
@@ -314,6 +315,7 @@ def test_fenced_lock_is_valid(kind: str, seeds: Seeds):
     assert seen == {"valid"}  # Rarely, too few acquires succeed for a verdict.
 
 
+@pytest.mark.slow
 @EACH_KIND
 def test_unfenced_lock_is_invalid_with_paused_holders(kind: str):
     for seed in (1, 2, 3):
@@ -323,6 +325,7 @@ def test_unfenced_lock_is_invalid_with_paused_holders(kind: str):
         assert results["lock"] == "invalid"
 
 
+@pytest.mark.slow
 @EACH_KIND
 def test_unfenced_lock_is_valid_without_pauses(kind: str, seeds: Seeds):
     for seed in seeds(1):
@@ -368,6 +371,7 @@ def test_bug_no_fencing_token_is_caught():
     )
 
 
+@pytest.mark.slow
 def test_bug_watch_lowest_is_caught_as_a_herd():
     assert run_and_check(make_variant("watch-lowest"), concurrency=10)["herd"] == "invalid"
 
@@ -382,6 +386,7 @@ def test_correct_variants_pass(name: str, seeds: Seeds):
     assert seen == {"valid"}
 
 
+@pytest.mark.slow
 def test_final_operations_use_every_lock_once_more():
     history, _ = run_recipe(make_workload(keys=3), seconds=5)
     last = [op for op in history.ops if isinstance(op.process, int) and op.time > 8 * SECOND]

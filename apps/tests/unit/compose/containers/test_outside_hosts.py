@@ -43,6 +43,7 @@ def test_truncated_query_is_left_to_the_engine() -> None:
     assert not any(NameServer([], []).answer(query[:end]) for end in range(len(query)))
 
 
+@pytest.mark.slow
 def test_chains_keys_and_source_code_are_not_bundles() -> None:
     authority = RunAuthority()
     roots = authority.pem + RunAuthority().pem

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from tests.support.common_plugin import NEEDS_COMPILED_KERNELS
 from tests.support.seeds import Seeds
 from tests.unit.harness.base.test_kernels import check_kernels_agree
@@ -18,6 +20,7 @@ def record_transcript(seeds: list[int]) -> list[str]:
     return lines
 
 
+@pytest.mark.slow
 @NEEDS_COMPILED_KERNELS
 def test_compiled_and_uncompiled_kernels_agree(seeds: Seeds) -> None:
     check_kernels_agree(record_transcript, list(seeds(12)))

@@ -85,11 +85,13 @@ def judge_model(seed: int, defect: str) -> set[str]:
     return {result.verdict for result in results} | {gap.code for gap in results[0].gaps}
 
 
+@pytest.mark.slow
 def test_correct_model_server_passes(seeds: Seeds) -> None:
     for seed in seeds(6):
         assert judge_model(seed, "") == {"valid"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("defect", [*DEFECTS, *CUSTOM_DEFECTS])
 def test_broken_model_server_never_passes(defect: str, seeds: Seeds) -> None:
     for seed in seeds(1):

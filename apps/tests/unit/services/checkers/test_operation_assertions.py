@@ -83,6 +83,7 @@ def expect_verdict(letters: str, recovery_s: int | None) -> str:
     return "unknown" if remaining & set("utsx") or remaining >= set("cn") else "valid"
 
 
+@pytest.mark.slow
 def test_verdict_agrees_with_the_documented_rules(seeds: Seeds) -> None:
     for seed in seeds(300):
         rng = Random(seed)

@@ -48,6 +48,7 @@ def run_with_kills(seed: int, *, is_damaged: bool, sample: OperationSample) -> H
     return History(events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sample", [OperationSample.SUSPECTS, OperationSample.FULL])
 def test_lasting_damage_shows_outside_the_windows(sample: OperationSample, seeds: Seeds) -> None:
     for seed in seeds(3):

@@ -159,6 +159,7 @@ def test_final_reads_do_not_show_that_writes_recovered_after_a_total_outage() ->
     assert [gap.code for gap in result.gaps] == ["recovery-not-checked"]
 
 
+@pytest.mark.slow
 def test_outage_that_lasts_to_the_end_is_never_a_recovery(seeds: Seeds) -> None:
     for seed in seeds(2):
         brief = check_run(lambda r: r.seconds_since_restart > 28.5, seed)
@@ -173,6 +174,7 @@ def test_final_reads_do_not_show_that_a_write_only_workload_recovered() -> None:
     assert summarize(result) == ("invalid", "service-stopped")
 
 
+@pytest.mark.slow
 def test_final_reads_do_not_show_that_writes_recovered_if_reads_worked_before(seeds: Seeds) -> None:
     def fails(request: Request) -> bool:
         return request.f == "write" or request.seconds_since_restart < 4

@@ -82,6 +82,7 @@ def test_failures_of_old_values(error: Any, options: Any, verdict: str, seed: in
     assert check_shop(fail_old_orders(error), seed, **options) == verdict
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_warm_up_expiry_and_random_failures_pass(seed: int) -> None:
     assert check_shop(fail_old_orders("status-503", until_ms=7000), seed) == "valid"

@@ -55,6 +55,7 @@ def test_expect_decides_the_outcome(operation: Any, response: Any, outcome: str,
     assert bool(report.remedy) == (code == QUESTION)
 
 
+@pytest.mark.slow
 def test_comparison_with_captured_value_agrees_with_python() -> None:
     for captured, found in product((0, 1.5, 2), repeat=2):
         oracle = {"equals": found == captured, "min": found >= captured, "max": found <= captured}

@@ -161,6 +161,7 @@ def test_polling_backs_off_and_ends_at_the_deadline() -> None:
     assert 100 <= run.duration_s < 101 and run.records == 2 and run.queries < 30
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", [0, 1, DECLARED])
 def test_long_run_records_few_evaluations_but_counts_all(result: Any) -> None:
     run = poll(lambda t: result, always(), workload_s=600)
@@ -176,6 +177,7 @@ def charged_at(*times_s: float) -> Timeline:
     return lambda t: [1 for time_s in times_s if t > time_s]
 
 
+@pytest.mark.slow
 def test_simulation_passes_exactly_if_order_is_charged_once_in_time(seeds: Seeds) -> None:
     for seed in seeds(12):
         rng = random.Random(seed)

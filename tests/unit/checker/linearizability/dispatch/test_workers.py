@@ -70,6 +70,7 @@ def encode_five_keys() -> EncodedHistory:
     return encode_history(build_history(*rows), CasRegisterModel(), "key")
 
 
+@pytest.mark.slow
 def test_workers_decide_each_key_correctly() -> None:
     encoded = encode_five_keys()
     verdicts, workers = run_workers(CasRegisterModel(), encoded, UnlimitedBudget())
@@ -85,6 +86,7 @@ def test_workers_decide_each_key_correctly() -> None:
     assert (workers.undecided, workers.stop_reason, workers.error) == ({}, None, None)
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_workers_stop_at_memory_limit_and_report_progress() -> None:
     encoded = encode_history(hard_and_easy_history(), CasRegisterModel(), "key")
@@ -96,6 +98,7 @@ def test_workers_stop_at_memory_limit_and_report_progress() -> None:
     assert progress.proved_rank > 0 and progress.hard_op_ids
 
 
+@pytest.mark.slow
 def test_workers_stop_at_the_time_limit() -> None:
     encoded = encode_history(hard_history(), CasRegisterModel(), None)
     verdicts, workers = run_workers(CasRegisterModel(), encoded, default_budget(SECOND))
@@ -130,6 +133,7 @@ def test_unpicklable_model_is_reported() -> None:
     assert workers.undecided == dict.fromkeys(range(5), KeyProgress(-1, ()))
 
 
+@pytest.mark.slow
 def test_model_that_worker_cannot_import_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -235,6 +235,7 @@ def test_columnar_history_encodes_to_same_operations(keys: int, early: int, seed
         assert_encoded_correctly(reload_as_columns(history), NonEchoingRegister(), "key", early)
 
 
+@pytest.mark.slow
 def test_columnar_history_raises_same_malformed_errors(seeds: Seeds) -> None:
     malformed = 0
     for seed in seeds(30):
@@ -255,6 +256,7 @@ def test_columnar_history_raises_same_malformed_errors(seeds: Seeds) -> None:
     assert malformed > 0.7 * seeds.case_count
 
 
+@pytest.mark.slow
 def test_values_share_an_id_only_if_equal(seeds: Seeds) -> None:
     """A two-element list takes two codes as a written value, but one as a CAS argument."""
     for seed in seeds(200):

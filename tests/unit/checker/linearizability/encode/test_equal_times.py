@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from msgspec.structs import replace
 
 from tests.support.oracles import linearizability
@@ -52,6 +53,7 @@ def test_per_key_check_keeps_more_process_order_at_equal_times() -> None:
     assert compare_algorithms(MODELS["multi-register"](), History(lines)).disagreement is None
 
 
+@pytest.mark.slow
 def test_coarse_clock_causes_no_false_positive(seeds: Seeds) -> None:
     """This holds for any order of the events within a clock tick."""
     coarser = 0

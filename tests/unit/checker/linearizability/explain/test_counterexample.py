@@ -65,6 +65,7 @@ def counterexample_history(history: History, anomaly: Anomaly) -> History:
     return History([op for i, op in enumerate(ops) if i in kept or partner[i] in kept])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "cas-register", "kv", "counter", "append-list"])
 def test_every_counterexample_is_verified(name: str, seeds: Seeds) -> None:
     invalid_count = 0
@@ -77,6 +78,7 @@ def test_every_counterexample_is_verified(name: str, seeds: Seeds) -> None:
     assert invalid_count > seeds.case_count / 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "cas-register"])
 def test_register_counterexample_has_at_most_six_ops_besides_chains(
     name: str, seeds: Seeds

@@ -148,6 +148,7 @@ def _increment(start: float, end: float, process: int, number: int) -> list[Any]
     return [invocation, (time, process, "ok", "increment", number, fields)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["append-list", "counter"])
 def test_every_explanation_has_a_cycle_consistent_with_real_time(name: str, seeds: Seeds) -> None:
     model: Any = MODELS[name]()

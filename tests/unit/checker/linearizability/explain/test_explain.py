@@ -202,6 +202,7 @@ def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
     )
 
 
+@pytest.mark.slow
 def test_repeated_values_are_explained_by_possible_values() -> None:
     many = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(40)]
     reads = [ok_op(2 * i + 1.2, 2 * i + 1.5, 1, "read", i % 2) for i in range(40)]
@@ -237,6 +238,7 @@ def test_read_late_in_long_history_lists_all_possible_values() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "cas-register"])
 def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) -> None:
     model = MODELS[name]()
@@ -270,6 +272,7 @@ def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) ->
     assert checked > seeds.case_count / 40
 
 
+@pytest.mark.slow
 def test_indeterminate_writes_stay_out_of_counterexample() -> None:
     indeterminate = [indeterminate_op(2 * i, 10 + i, "write", 5) for i in range(3_100)]
     writes = [ok_op(7_000 + 2 * i, 7_001 + 2 * i, 0, "write", i % 2) for i in range(50)]

@@ -180,6 +180,7 @@ def find_anchored_counterexample(
     return shrinker.find_smallest(shrinker.anchor_seeds(), minimize.MAX_ADDED_OPS_WITH_ANCHOR)
 
 
+@pytest.mark.slow
 def test_valid_string_history_has_no_anchored_counterexample(seeds: Seeds) -> None:
     tried = 0
     for _, model, ops in random_cases("kv-append", seeds(100), 12):

@@ -98,6 +98,7 @@ def test_list_state_shows_all_appended_elements() -> None:
     assert describe_linearization(only)[1] == "6@3: returned [0, 1], but the list is [0, 1, 2]"
 
 
+@pytest.mark.slow
 def test_counterexample_from_mid_history_marks_state_as_assumed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -239,6 +240,7 @@ def test_register_state_includes_write_outside_counterexample() -> None:
         assert partial.illegal_next_ops[0].reason == "returned 1, but the value is 2"
 
 
+@pytest.mark.slow
 def test_cas_chain_may_start_outside_counterexample() -> None:
     chain = [("cas", [i, i + 1]) for i in range(2_500)]
     partials = partial_linearizations(

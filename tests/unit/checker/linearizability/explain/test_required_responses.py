@@ -300,6 +300,7 @@ def test_a_failed_cas_does_not_make_a_counter_a_register() -> None:
     )
 
 
+@pytest.mark.slow
 def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
     for seed in seeds([*range(20), 250, 349]):  # The last two depend on a third transaction's read.
         rng = Random(seed)
@@ -315,6 +316,7 @@ def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
             )
 
 
+@pytest.mark.slow
 def test_too_many_responses_are_cited_by_operation_kind() -> None:
     """Without its acknowledgment, any earlier write of 0 could have taken effect late."""
     writes = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(50)]
@@ -406,6 +408,7 @@ class MailboxModel(Model):
         return state[1:] if result is UNKNOWN or result == oldest else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("result", "text"), [(None, "nothing"), (2, "2")])
 def test_result_that_looks_like_an_acknowledgment_is_cited_if_the_model_uses_it(
     result: int | None, text: str

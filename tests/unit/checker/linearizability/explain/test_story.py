@@ -138,6 +138,7 @@ def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     return anomaly
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_unique", [False, True], ids=["repeated", "unique"])
 @pytest.mark.parametrize(
     ("model", "updates"),

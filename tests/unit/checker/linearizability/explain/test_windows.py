@@ -53,6 +53,7 @@ def is_linearizable(example: Counterexample) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_only_invalid_histories_have_a_counterexample(seeds: Seeds) -> None:
     found = 0
     for seed in seeds(150):
@@ -129,6 +130,7 @@ def test_alternating_reads_are_shown_with_their_writes(model_name: str, value_co
     assert sorted(history.explain().counterexample) == writes + reads
 
 
+@pytest.mark.slow
 def test_distant_read_that_consumed_a_timed_out_write_is_shown() -> None:
     history = NoisyHistory("cas-register", 5)
     expected = {history.record("write", 88, "info"), history.record("read", 88)}

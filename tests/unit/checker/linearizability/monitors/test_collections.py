@@ -102,6 +102,7 @@ def try_general_search(model: Any, ops: Any) -> bool | None:
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MONITORS)
 def test_monitor_agrees_with_search_on_long_histories(name: str, seeds: Seeds) -> None:
     """Uncorrupted histories are valid, and a violation is small and non-linearizable alone.

@@ -123,6 +123,7 @@ def test_random_repeated_value_histories_take_few_slices(name: str, values: int)
         assert verdict is not None and (verdict.valid or corrupted)
 
 
+@pytest.mark.slow
 def test_hard_histories_need_no_compilation() -> None:
     checks = [
         f"check({str(HISTORIES_DIR / case)!r} + '.jsonl', {name!r})"

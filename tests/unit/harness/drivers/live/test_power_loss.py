@@ -77,6 +77,7 @@ def test_power_failure_runs_in_a_thread_and_keeps_synced_files(
     assert table.stat().st_mtime == 1
 
 
+@pytest.mark.slow
 def test_comparison_of_sparse_files_agrees_with_their_bytes(tmp_path: Path) -> None:
     paths: list[Path] = []
     for megabytes, offset, data in product((3, 4), (0, 5 << 19), (b"\0", b"x")):

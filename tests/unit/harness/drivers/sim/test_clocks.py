@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS, SECOND
@@ -31,6 +32,7 @@ def test_strobing_clock_is_ahead_in_alternate_periods() -> None:
     assert clock.to_true_duration(5 * SECOND) == 5 * SECOND
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**12), st.integers(0, 10**10), st.floats(-0.5, 0.5))
 def test_wait_advances_the_local_clock_by_the_delay(now: int, delay: int, drift: float) -> None:
     clock = SimClock(drift=drift)

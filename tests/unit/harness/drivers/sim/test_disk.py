@@ -34,6 +34,7 @@ def expected_records(effects: list[DiskWrite]) -> list[int]:
     return records
 
 
+@pytest.mark.slow
 @given(DISK_EFFECTS, DISK_EFFECTS, st.integers())
 def test_crash_keeps_synced_writes_and_a_prefix_of_the_rest(
     synced: list[DiskWrite], unsynced: list[DiskWrite], seed: int
@@ -50,6 +51,7 @@ def test_crash_keeps_synced_writes_and_a_prefix_of_the_rest(
     assert not disk.unsynced
 
 
+@pytest.mark.slow
 @given(DISK_EFFECTS, DISK_EFFECTS, st.integers(), st.booleans())
 def test_power_failure_keeps_synced_writes_and_at_most_a_proper_prefix(
     synced: list[DiskWrite], unsynced: list[DiskWrite], seed: int, torn: bool

@@ -191,6 +191,7 @@ def load_or_error(path: Path, split_key: bool) -> Any:
     )
 
 
+@pytest.mark.slow
 def test_third_party_layouts_load_the_same_by_column_and_by_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:

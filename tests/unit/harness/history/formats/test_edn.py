@@ -127,6 +127,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(json_values)
 def test_every_json_value_round_trips(value: object) -> None:
     assert loads(format_edn(value)) == [value]

@@ -66,6 +66,7 @@ def renumber_objects(events: EncodedEvents) -> Any:
     return renumbered, objects, [events.errors[code] for code in columns.error]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", GENERATORS)
 def test_generated_and_mutated_files_load_as_with_the_reference(format: str, seeds: Seeds) -> None:
     columnar = 0
@@ -116,6 +117,7 @@ def test_keywords_in_a_set_are_plain_strings() -> None:
     assert with_types(history.ops[0].value) == with_types(frozenset({"a", ("b",)}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("labels", [(), ("1.10", "1.0", "-0")])
 def test_cell_shortcuts_agree_with_the_reference(labels: tuple[str, ...], seeds: Seeds) -> None:
     dialect = TableDialect({"1", "a", "None", "[1]", "1.10"}, has_json_maps=bool(labels))

@@ -310,6 +310,7 @@ def test_missing_file_and_unknown_format_are_user_errors(tmp_path: Path) -> None
         load(write_history(tmp_path, EDN_INVOKE), "end")
 
 
+@pytest.mark.slow
 def test_every_prefix_of_a_file_is_parsed_or_rejected(tmp_path: Path) -> None:
     for text in (JEPSEN_LOG, f"[{EDN_INVOKE}]", '{"process": 0, "type": "invoke", "f": "read"}\n'):
         for end in range(len(text)):

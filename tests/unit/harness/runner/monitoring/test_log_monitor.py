@@ -308,6 +308,7 @@ def test_each_service_has_a_leader_of_its_own() -> None:
     assert roles == [Role("leader", 1, 0), Role("leader", 1, 1)]
 
 
+@pytest.mark.slow
 def test_a_pattern_that_backtracks_is_reported_and_other_patterns_still_match(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -42,6 +42,7 @@ def schema_errors(data: object) -> list[str]:
     return [f"{error.json_path}: {error.message[:200]}" for error in validator().iter_errors(data)]
 
 
+@pytest.mark.slow
 def test_schema_is_valid_draft_7() -> None:
     Draft7Validator.check_schema(plan_json_schema())
 

@@ -50,6 +50,7 @@ def test_deterministic_failure_has_an_identical_replay(monkeypatch: pytest.Monke
     assert not any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in result.notes)
 
 
+@pytest.mark.slow
 def test_unreproducible_failure_still_fails_and_all_reports_say_so(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

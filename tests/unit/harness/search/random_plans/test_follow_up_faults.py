@@ -59,6 +59,7 @@ def test_recurring_faults_are_valid(system: str) -> None:
         assert not find_plan_errors(replace(plan, nemesis=faults))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("system", "nodes"), [("raft", 3), ("zookeeper", 5), ("craq", 3)])
 def test_chains_are_valid_and_have_three_to_six_steps(system: str, nodes: int) -> None:
     resolved = ResolvedPlan(load_plan({"system": system, "workload": "register", "nodes": nodes}))
@@ -86,6 +87,7 @@ def test_each_chain_waits_for_the_end_of_the_one_before() -> None:
         assert options["follows"].endswith(".end")
 
 
+@pytest.mark.slow
 def test_step_selects_only_the_nodes_of_steps_that_it_has_waited_for() -> None:
     resolved = ResolvedPlan(load_plan({"system": "raft", "workload": "register", "nodes": 3}))
     for seed in range(100):

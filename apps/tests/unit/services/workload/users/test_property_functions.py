@@ -142,6 +142,7 @@ def generate_orders(rng: Random) -> list[Order]:
     return orders
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "method", ["assert_exactly_once", "assert_at_least_once", "assert_at_most_once", "assert_count"]
 )

@@ -53,6 +53,7 @@ def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureR
         monkeypatch.setattr(depth_first, name, value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex"])
 def test_beam_search_agrees_with_brute_force(
     name: str, tiny_search_limits: None, seeds: Seeds

@@ -56,6 +56,7 @@ def test_depth_first_search_agrees_with_brute_force(
     assert min(outcomes.values()) > seeds.case_count / 10
 
 
+@pytest.mark.slow
 def test_beam_search_resumes_where_depth_first_search_gave_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

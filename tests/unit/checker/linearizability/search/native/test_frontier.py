@@ -109,6 +109,7 @@ def run_kernel_search(ops: list[Operation], limit: int) -> int:
             return -1 if end == DONE else search.step - 1
 
 
+@pytest.mark.slow
 def test_kernel_ends_at_same_step_as_python_search(seeds: Seeds) -> None:
     ends = []
     for seed in seeds(30):
@@ -166,6 +167,7 @@ def test_checkpoints_match_a_search_stopped_at_that_step(seeds: Seeds) -> None:
     assert compared > 7 * seeds.case_count and seeds.case_count / 2 < lossy < compared
 
 
+@pytest.mark.slow
 def test_search_restarted_at_each_checkpoint_matches_python_search(seeds: Seeds) -> None:
     """The width is unlimited, because truncation may break ties differently after a restart."""
     ends = []
@@ -186,6 +188,7 @@ def test_search_restarted_at_each_checkpoint_matches_python_search(seeds: Seeds)
     assert 0.2 < sum(end >= 0 for end in ends) / len(ends) < 0.8
 
 
+@pytest.mark.slow
 def test_merging_window_fails_only_on_invalid_history(seeds: Seeds) -> None:
     dead = late = 0
     for seed in seeds(60):
@@ -211,6 +214,7 @@ def test_merging_window_fails_only_on_invalid_history(seeds: Seeds) -> None:
     assert dead > seeds.case_count / 3 and late > seeds.case_count / 6
 
 
+@pytest.mark.slow
 def test_projected_model_window_fails_only_on_invalid_history(
     seeds: Seeds,
 ) -> None:
@@ -258,6 +262,7 @@ def test_projection_fails_if_an_operation_splits_a_block() -> None:
     assert project_onto_blocks(key, np.arange(3, dtype=np.int32)) is not None
 
 
+@pytest.mark.slow
 def test_beam_search_agrees_with_python_search(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:

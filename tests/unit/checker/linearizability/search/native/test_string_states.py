@@ -38,6 +38,7 @@ def random_op_class(rng: random.Random) -> OpClass:
     return f, rng.choice(FRAGMENTS) if f == "append" else random_string(rng), None
 
 
+@pytest.mark.slow
 def test_table_agrees_with_model_on_random_sequences(seeds: Seeds) -> None:
     model = KvAppendModel()
     legal = merged_count = 0

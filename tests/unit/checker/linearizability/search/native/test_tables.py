@@ -6,6 +6,8 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
+import pytest
+
 from tests.support.seeds import Seeds
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
@@ -86,6 +88,7 @@ def assert_same_layout(steps: TabulatedSteps, scan: EventScan) -> None:
         assert layout.called[k] == sum(op.call < scan.return_rank(k) for op in scan.ops)
 
 
+@pytest.mark.slow
 def test_array_layout_matches_python_scan(seeds: Seeds) -> None:
     dropped = 0
     for seed in seeds(100):
