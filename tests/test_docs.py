@@ -312,7 +312,7 @@ def test_contributor_pages_name_only_existing_files(page: str) -> None:
     text = CODE_BLOCK.sub("", (ROOT / page).read_text())
     words = [word for span in re.findall(r"`([^`\n]+)`", text) for word in span.split()]
     paths = [
-        word.partition("<")[0].rstrip("/")
+        word.removeprefix("PART=").partition("<")[0].rstrip("/")
         for word in words
         if re.search(r"\w/|\.(py|c|md|toml|txt)$", word)
         and not word.startswith((".venv/", "build/", "results/"))
