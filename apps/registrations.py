@@ -71,6 +71,7 @@ AUXILIARY_SERVICES = {"stub": "weaklink.apps.services.stubs.options:StubService"
 
 # Results, reports and searches
 
+PACKAGE_CODES = {"apps": "weaklink.apps.codes:CODES"}
 FAILURE_SECTIONS = {
     "sweep_case": "weaklink.apps.sweep.report.extension:render_case_markdown",
     "sequence": "weaklink.apps.services.report.extension:render_sequence_markdown",

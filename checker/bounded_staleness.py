@@ -319,7 +319,7 @@ class _KeyStalenessCheck:
         prefix = phrases.format_after(self._history, lag.read, lag.newest)
         message = f"{prefix}: the node went back to an older version"
         explanation = ViolationExplanation(
-            NON_MONOTONIC_READ.code,
+            FindingCode.NON_MONOTONIC_READ,
             (lag.newest, lag.read),
             (real_time_edge(lag.newest.op_id, lag.read.op_id),),
             message,

@@ -6,6 +6,7 @@ import ast
 import functools
 import re
 import sys
+import textwrap
 import tomllib
 from collections.abc import Iterable, Iterator
 from importlib.metadata import packages_distributions, requires
@@ -17,7 +18,9 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.support.code_usage import list_reported_codes
 from tests.support.paths import (
+    CORE_PACKAGES,
     PACKAGES,
     ROOT,
     TEST_DIRECTORIES,
@@ -26,8 +29,13 @@ from tests.support.paths import (
     list_tracked_files,
 )
 from tests.support.text_matching import find_matches_on_own_text
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.kernels import KERNEL_MODULES
+from weaklink.harness.base.options import OptionCode
 from weaklink.harness.base.project_imports import RESERVED_MODULES
+from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.gaps import GapCode
 
 FILES = list_source_files()
 IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing", "signal", "time"}
@@ -185,6 +193,24 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
         dependencies = [base for user, base in allowed if is_within(module, user)]
         for imported in import_graph().find_modules_directly_imported_by(module) & systems:
             assert is_within(imported, own_package, *dependencies), f"{module} imports {imported}"
+
+
+def test_core_reports_every_code_that_it_defines() -> None:
+    """A code that only an optional package reports belongs to that package."""
+    sample = """
+    raise UserError(code=ErrorCode.RAISED)
+    if code == ErrorCode.COMPARED or outcome.has_code(GapCode.SOUGHT):
+        LISTED = {NoteCode.LISTED}
+    """
+    assert list_reported_codes(textwrap.dedent(sample)) == {"ErrorCode.RAISED"}
+
+    reported: set[str] = set()
+    for path in FILES:
+        if path.relative_to(ROOT).parts[0] in CORE_PACKAGES:
+            reported |= list_reported_codes(path.read_text())
+    enums = (FindingCode, GapCode, ErrorCode, NoteCode, OptionCode)
+    defined = {f"{enum.__name__}.{code.name}" for enum in enums for code in enum}
+    assert defined - reported == set()
 
 
 def test_terminal_output_goes_through_one_module() -> None:

@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from weaklink.apps.checkpoints.file_snapshots import FileSnapshot, SnapshotWriter
-from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.libc import LIBC, call_libc
@@ -122,5 +122,5 @@ class WorkspaceDirectories(WorkingDirectories):
         if any(os.listdir(path) for path in store.changes.iterdir() if path not in used):
             raise InfrastructureError(
                 "the links or mounts in `cwd` have changed since the checkpoint was saved",
-                code=ErrorCode.CHECKPOINT_UNAVAILABLE,
+                code=AppErrorCode.CHECKPOINT_UNAVAILABLE,
             )

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.compose.compose_plan import TRIAL_NOTICE, is_compose_file
 from weaklink.apps.plan_sections import get_session
 from weaklink.apps.sweep.events import CaseFinished, FindingsConfirmed, StepsRecorded, SweepProgress
@@ -21,7 +22,6 @@ from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import LOGGER
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.reproduction.repro_command import format_accept_command
@@ -133,7 +133,7 @@ def _print_case_list(result: SweepResult) -> None:
     for gap in result.untested:
         echo_progress(f"not tested: {gap.message}", err=True)
     for gap in result.gaps:
-        if gap.code not in (GapCode.CASES_NOT_RUN, GapCode.NO_FAULT_INJECTED):
+        if gap.code not in (AppGapCode.CASES_NOT_RUN, AppGapCode.NO_FAULT_INJECTED):
             echo(f"possible gap: {gap.message} [{gap.code}]\n  {gap.remedy}", err=True)
 
 

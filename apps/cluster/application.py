@@ -16,13 +16,12 @@ from weaklink.apps.checkpoints.store import CheckpointError
 from weaklink.apps.checkpoints.workspace import CheckpointWorkspace, WorkspaceDirectories
 from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.cluster.interception import InterceptingCluster
-from weaklink.apps.intercept.certificates import RunAuthority
+from weaklink.apps.codes import AppErrorCode, AppGapCode
+from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
-from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
@@ -52,7 +51,7 @@ class ApplicationCluster(InterceptingCluster):
     def find_gaps(self) -> Sequence[Gap]:
         gaps = super().find_gaps()
         if self._config.session:  # A sweep lists an unused stub in its coverage table.
-            return [gap for gap in gaps if gap.code is not GapCode.STUB_NOT_CALLED]
+            return [gap for gap in gaps if gap.code != AppGapCode.STUB_NOT_CALLED]
         return gaps
 
     async def open(self) -> None:
@@ -186,7 +185,7 @@ class ApplicationCluster(InterceptingCluster):
             action = f"restore the checkpoint {name!r}" if name else "prepare for checkpoints"
             raise InfrastructureError(
                 f"cannot {action}: {error.strerror}",
-                code=ErrorCode.CHECKPOINT_UNAVAILABLE,
+                code=AppErrorCode.CHECKPOINT_UNAVAILABLE,
                 errno=error.errno,
             ) from error
         self._working_directories.keep_real(store)

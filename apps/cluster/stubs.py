@@ -7,12 +7,11 @@ from pathlib import Path
 
 from weaklink.apps.cluster.launcher import ApplicationLauncher
 from weaklink.apps.cluster.network import APPLICATION_NETWORKS, ApplicationNetwork
-from weaklink.apps.intercept.certificates import RunAuthority
+from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority
 from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, SupportsStubCalls
 from weaklink.apps.services.stubs.options import CA_FILE_PLACEHOLDER
 from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap

@@ -15,6 +15,7 @@ from weaklink.apps.services.stubs.calls import CA_FILE
 from weaklink.apps.services.stubs.options import CERTIFIABLE_HOST
 from weaklink.harness.base.errors import UserError
 
+TRUST_DIRECTORY = "trusted.certs"  # Has the certificate of a run's authority, and no key.
 JAVA_TRUST_STORE = "ca.p12"
 CA_FILE_VARIABLES = (
     "SSL_CERT_FILE",  # OpenSSL, Go and httpx.

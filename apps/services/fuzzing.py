@@ -8,6 +8,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.intercept.steps import DISK, StepEvent
 from weaklink.apps.services.building.workload_builder import ApplicationWorkloadBuilder
@@ -15,7 +16,7 @@ from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.gaps import Gap, mark_accepted
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
@@ -149,7 +150,9 @@ def _record_application_steps(
             continue
         message = f"the steps of {names[index]} could not be recorded: {first_clause(str(result))}"
         remedy = "Run `weaklink sweep` on the plan to see the whole error."
-        gaps += mark_accepted([Gap(GapCode.STEPS_NOT_RECORDED, message, remedy)], plan.accept_gaps)
+        gaps += mark_accepted(
+            [Gap(AppGapCode.STEPS_NOT_RECORDED, message, remedy)], plan.accept_gaps
+        )
     return steps, gaps
 
 

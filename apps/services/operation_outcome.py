@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from msgspec import UNSET, to_builtins
 from msgspec.structs import asdict, replace
 
+from weaklink.apps.services.operation_report import OperationReport
+from weaklink.harness.client.request_codes import SUSPECTED_ERROR
 from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, INFO, OK, Op
-from weaklink.harness.history.operation_report import SUSPECTED_ERROR, OperationReport
 
 
 class AssertionOutcome(RequestOutcome, frozen=True):

@@ -15,6 +15,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.simulation.host import GuestProcess, guest_environment
 from weaklink.apps.simulation.network import EPHEMERAL_PORTS, STREAM
 from weaklink.apps.simulation.options import DEFAULT_START_TIME
@@ -272,7 +273,7 @@ class Simulation(FaultInjector):
                 message = f"{until.name} did not exit"
             raise InfrastructureError(
                 f"{message} within {format_duration(timeout)}",
-                code=ErrorCode.SIMULATION_WAIT_TIMEOUT,
+                code=AppErrorCode.SIMULATION_WAIT_TIMEOUT,
             )
 
     def failure_summary(self) -> str:

@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from weaklink.apps.cluster.config import extend_config
+from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.intercept.request_faults import InterceptionReport
 from weaklink.apps.intercept.steps import StepReached
 from weaklink.apps.services.properties.syntax import Property
@@ -152,9 +153,9 @@ class ProcessSimDriver:
                 f"the debugger did not stop {node} at {format_duration(at)}: the node was down, "
                 "or the run had ended"
             )
-            notes.append(RunNote(NoteCode.BREAKPOINT_NOT_REACHED, message))
+            notes.append(RunNote(AppNoteCode.BREAKPOINT_NOT_REACHED, message))
         if view.has_compiled:
-            notes.append(RunNote(NoteCode.PACKAGES_COMPILED, PACKAGES_COMPILED_MESSAGE))
+            notes.append(RunNote(AppNoteCode.PACKAGES_COMPILED, PACKAGES_COMPILED_MESSAGE))
         if written:
             explanation = (
                 "files written outside {data} are not affected by disk faults, and are discarded "
@@ -162,7 +163,7 @@ class ProcessSimDriver:
             )
             notes.append(
                 RunNote(
-                    NoteCode.WRITTEN_OUTSIDE_DATA,
+                    AppNoteCode.WRITTEN_OUTSIDE_DATA,
                     f"{explanation}: {join_truncated(written, MAX_LISTED_FILES)}",
                 )
             )

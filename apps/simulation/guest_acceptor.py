@@ -5,15 +5,15 @@ from __future__ import annotations
 import socket
 import time
 
+from weaklink.apps.codes import AppErrorCode, AppNoteCode
 from weaklink.apps.simulation import procfs_waits, seccomp
 from weaklink.apps.simulation.guest_requests import ONLY_PYTHON_MESSAGE, ProcessControl
 from weaklink.apps.simulation.host import TURN_TIMEOUT_S, GuestProcess, peer_pid
 from weaklink.apps.simulation.nondeterminism import NATIVE_LOG_SUFFIX
 from weaklink.apps.simulation.workspace import SimulationWorkspace
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import RunNote
 
 CONTROLLER_NAME = "the controller"  # The name of the only process that is not under test.
 SCRIPT_TIMEOUT_S = 10.0  # See `_wait_for_script`.
@@ -153,7 +153,7 @@ class GuestAcceptor:
 
     def _note_busy_script(self, name: str) -> None:
         text = f"{name}: a script or child process keeps running in real time, and is not simulated"
-        self._simulator.notes[RunNote(NoteCode.SIMULATED_PROCESS_WARNING, text)] = None
+        self._simulator.notes[RunNote(AppNoteCode.SIMULATED_PROCESS_WARNING, text)] = None
 
     def _attach(self, process: GuestProcess, connection: socket.socket) -> None:
         process.attach(connection)
@@ -205,7 +205,7 @@ def _not_python_error(process: GuestProcess, *, timed_out: bool) -> Infrastructu
         event = f"exited with code {process.exit_code} before starting a Python interpreter"
     return InfrastructureError(
         f"{process.name} {event}: {ONLY_PYTHON_MESSAGE}",
-        code=ErrorCode.SIMULATION_UNSUPPORTED,
+        code=AppErrorCode.SIMULATION_UNSUPPORTED,
         node=process.name,
         log_tail=process.log_tail(),
     )

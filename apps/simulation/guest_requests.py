@@ -7,13 +7,13 @@ import termios
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
+from weaklink.apps.codes import AppErrorCode, AppNoteCode
 from weaklink.apps.simulation.host import GuestProcess, SimulatorCore
 from weaklink.apps.simulation.network import LOOPBACK_LATENCY
 from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import RunNote
 
 ONLY_PYTHON_MESSAGE = (
     "only Python programs can be simulated: 3.9 or newer, without the options -I, -E and -S. Run "
@@ -97,7 +97,7 @@ class GuestRequests:
             message = f"{process.name} has started {program}, which opened a socket"
             raise InfrastructureError(
                 f"{message}: {ONLY_PYTHON_MESSAGE}",
-                code=ErrorCode.SIMULATION_UNSUPPORTED,
+                code=AppErrorCode.SIMULATION_UNSUPPORTED,
                 node=process.name,
                 program=program,
             )
@@ -111,7 +111,7 @@ class GuestRequests:
         raise InfrastructureError(
             f"{process.name} used a socket in C code{libraries}{place}, which cannot be simulated. "
             f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)",
-            code=ErrorCode.SIMULATION_UNSUPPORTED,
+            code=AppErrorCode.SIMULATION_UNSUPPORTED,
             node=process.name,
         )
 
@@ -119,7 +119,7 @@ class GuestRequests:
         raise InfrastructureError(
             f"{process.name} cannot be simulated: {reason}. "
             f"{remedy}, or run it live (--driver live)",
-            code=ErrorCode.SIMULATION_UNSUPPORTED,
+            code=AppErrorCode.SIMULATION_UNSUPPORTED,
             node=process.name,
         )
 
@@ -139,7 +139,7 @@ class GuestRequests:
     def _add_note(self, process: GuestProcess, text: str) -> None:
         """Add a warning from a simulated process to the notes of the run."""
         self._simulator.notes[
-            RunNote(NoteCode.SIMULATED_PROCESS_WARNING, f"{process.name}: {text}")
+            RunNote(AppNoteCode.SIMULATED_PROCESS_WARNING, f"{process.name}: {text}")
         ] = None
 
     def _register_native_library(

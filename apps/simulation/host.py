@@ -22,6 +22,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn, Protocol
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.simulation import fork_server, procfs_waits, seccomp
 from weaklink.apps.simulation.disk import DurabilityTracker
 from weaklink.apps.simulation.fork_server import GUEST_DIR, ForkedProcess
@@ -29,7 +30,6 @@ from weaklink.apps.simulation.fs_isolation import FileSystemView
 from weaklink.apps.simulation.options import DEFAULT_START_TIME
 from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.drivers.live import host_files
@@ -369,7 +369,7 @@ class GuestProcess:
                 "no other thread or process can run until it ends. Run it live (--driver live)"
             )
         raise InfrastructureError(
-            f"{self.name} {message}", code=ErrorCode.SIMULATION_STALLED, node=self.name
+            f"{self.name} {message}", code=AppErrorCode.SIMULATION_STALLED, node=self.name
         )
 
     def detach(self) -> None:

@@ -26,6 +26,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.simulation.disk import DurabilityTracker
 from weaklink.apps.simulation.host import (
     PRIVATE_HOME_VAR,
@@ -502,7 +503,7 @@ class NativeServer(GuestProcess):
             if time.monotonic() > deadline:
                 raise InfrastructureError(
                     f"{self.name} did not become idle within {TURN_TIMEOUT_S:g} s of real time",
-                    code=ErrorCode.SIMULATION_STALLED,
+                    code=AppErrorCode.SIMULATION_STALLED,
                     node=self.name,
                 )
             if sleeps != self._known_sleeps or not delay:

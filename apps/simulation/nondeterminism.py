@@ -14,9 +14,10 @@ import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.simulation import seccomp
 from weaklink.apps.simulation.fs_isolation import FileSystemView
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.formatting import join_truncated
 
 NATIVE_LOG_SUFFIX = ".native"
@@ -69,21 +70,21 @@ def find_sources(workspace: Path, view: FileSystemView) -> list[RunNote]:
             "scheduler, so a replay may differ. Configure the library to use only the calling "
             "thread"
         )
-        notes.append(RunNote(NoteCode.NATIVE_THREADS, message))
+        notes.append(RunNote(AppNoteCode.NATIVE_THREADS, message))
     if random:
         message = (
             f"{_format_libraries(random)} can read the processor's random number generator (RDRAND "
             "or RDSEED), so a replay may differ. Give the library a fixed seed"
         )
-        notes.append(RunNote(NoteCode.HARDWARE_RANDOMNESS, message))
+        notes.append(RunNote(AppNoteCode.HARDWARE_RANDOMNESS, message))
     if not seccomp.has_fixed_addresses():
-        notes.append(RunNote(NoteCode.RANDOM_ADDRESSES, RANDOM_ADDRESSES_MESSAGE))
+        notes.append(RunNote(AppNoteCode.RANDOM_ADDRESSES, RANDOM_ADDRESSES_MESSAGE))
     if view.unstable_reason:
         message = (
             "the paths of {data}, HOME and TMPDIR differ in each run, so a replay differs if a "
             f"program sends, logs or hashes them: {view.unstable_reason}"
         )
-        notes.append(RunNote(NoteCode.UNSTABLE_PATHS, message))
+        notes.append(RunNote(AppNoteCode.UNSTABLE_PATHS, message))
     return notes
 
 

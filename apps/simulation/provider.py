@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Iterator
 from queue import SimpleQueue
 
 from weaklink import nemesis, workloads
+from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.plan_sections import get_session, has_python_code
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cluster.protocol import (
     ClusterSetup,
     SessionInput,
@@ -48,10 +48,10 @@ class ProcessSimProvider(DriverProvider, SupportsClusterSessions):
 
         return ProcessSimDriver(plan, _list_controller_modules(plan))
 
-    def prepare_replay(self, causes: Collection[NoteCode]) -> None:
+    def prepare_replay(self, causes: Collection[str]) -> None:
         from weaklink.apps.simulation import fork_server
 
-        if NoteCode.RANDOM_ADDRESSES in causes:
+        if AppNoteCode.RANDOM_ADDRESSES in causes:
             fork_server.close_all()  # Their children would have the addresses of the first run.
 
     def serve_cluster(

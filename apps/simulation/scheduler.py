@@ -22,10 +22,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping
 
+from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.simulation.options import MAX_DEPTH
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import RunNote
 
 ROUND_DURATION = 250 * MS
 # The delay before each step: of the initial low-priority actor, and after each change point.
@@ -170,7 +171,9 @@ class SeededScheduler:
         race.
         """
         if self._replayed is not None or not self._depth:
-            return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._delay_messages]
+            return [
+                RunNote(AppNoteCode.SCHEDULE_DELAY, message) for message in self._delay_messages
+            ]
         actors, steps = self._round_maxima
         odds = actors * steps ** (self._depth - 1)
         message = (
@@ -178,7 +181,7 @@ class SeededScheduler:
             f"constraints: in each of {self._searched_rounds} rounds, the probability of exposing "
             f"a given race of this kind was at least 1 in {odds:,}"
         )
-        return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
+        return [RunNote(AppNoteCode.SCHEDULE_SEARCH, message)]
 
     def _choose_change_point(self, level: int) -> int:
         """Choose at random where to insert a delay in the current scheduling round.

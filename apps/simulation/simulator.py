@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from weaklink.apps.codes import AppErrorCode, AppNoteCode
 from weaklink.apps.simulation import nondeterminism, seccomp
 from weaklink.apps.simulation.debug_session import DebugSession
 from weaklink.apps.simulation.fork_server import GUEST_DIR, SIMULATOR_ENV_VAR
@@ -36,7 +37,7 @@ from weaklink.apps.simulation.workspace import SimulationWorkspace
 from weaklink.harness.base.durations import MS, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.drivers.live.hosts.local import ReaperProcess
 from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
 from weaklink.harness.drivers.live.native_build import ensure_built
@@ -91,7 +92,7 @@ class ProcessSimulator:
         if sys.platform != "linux":
             raise InfrastructureError(
                 "simulating programs needs Linux",
-                code=ErrorCode.SIMULATION_UNSUPPORTED,
+                code=AppErrorCode.SIMULATION_UNSUPPORTED,
                 hint="Use the live driver",
             )
         ensure_open_file_limit(MIN_OPEN_FILES)
@@ -113,7 +114,7 @@ class ProcessSimulator:
         except InfrastructureError as error:
             self.shim_error = str(error)
             self.notes[
-                RunNote(NoteCode.PARTIAL_SIMULATION, f"{PARTIAL_SIMULATION_MESSAGE}: {error}")
+                RunNote(AppNoteCode.PARTIAL_SIMULATION, f"{PARTIAL_SIMULATION_MESSAGE}: {error}")
             ] = None
         # Otherwise the first guest would compile these modules, and have a different memory layout.
         compileall.compile_dir(GUEST_DIR, quiet=2)
@@ -142,7 +143,7 @@ class ProcessSimulator:
             if not self._queue:
                 raise InfrastructureError(
                     "the simulation is deadlocked: all processes are blocked with nothing pending",
-                    code=ErrorCode.SIMULATION_DEADLOCK,
+                    code=AppErrorCode.SIMULATION_DEADLOCK,
                 )
             when, _, callback, args = heapq.heappop(self._queue)
             self.now = max(self.now, when)
@@ -228,7 +229,7 @@ class ProcessSimulator:
         if process_class is GuestProcess and (flags := ISOLATING_FLAGS.search(" ".join(command))):
             raise InfrastructureError(
                 f"{name or host} is started with {flags[1]}: {ONLY_PYTHON_MESSAGE}",
-                code=ErrorCode.SIMULATION_UNSUPPORTED,
+                code=AppErrorCode.SIMULATION_UNSUPPORTED,
                 node=name or host,
             )
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.apps.checkpoints.store import CheckpointStore
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.plan_sections import COMPOSE, get_session, has_command, has_scenario
 from weaklink.apps.services.building.workload_builder import list_properties
@@ -29,7 +30,6 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -66,7 +66,7 @@ class SweepBaseline:
         is_stopped: Callable[[], bool],
     ) -> None:
         if not has_command(plan):  # An unused stub must not make the runs under load unknown.
-            plan = replace(plan, accept_gaps=(*plan.accept_gaps, GapCode.STUB_NOT_CALLED))
+            plan = replace(plan, accept_gaps=(*plan.accept_gaps, AppGapCode.STUB_NOT_CALLED.value))
         system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
@@ -261,7 +261,7 @@ def _examines_data(plan: Plan, recording: RunResult) -> bool:
 
 def _require_working_command(run: RunResult, recording: ScenarioRecording) -> None:
     """Raise UserError if the command failed without a fault, or sent no request."""
-    stub_codes = (GapCode.STUB_REQUEST_INVALID, GapCode.STUB_ROUTE_MISSING)
+    stub_codes = (AppGapCode.STUB_REQUEST_INVALID, AppGapCode.STUB_ROUTE_MISSING)
     causes = [note.message for note in run.notes if note.code == NoteCode.SERVICE_UNREACHABLE]
     causes += [f"{gap.message}. {gap.remedy}" for gap in run.gaps if gap.code in stub_codes]
     if run.directory:

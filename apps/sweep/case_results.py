@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.records import Difference, EffectOutcome
@@ -15,7 +16,6 @@ from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, CaseRecord, find_cas
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.signature import FailureSignature
 
@@ -74,9 +74,9 @@ def _describe_failures(
     run: RunResult, differences: Sequence[Difference]
 ) -> dict[tuple[str, str], str]:
     """Return a message for each check and code, so that an accepted failure hides no other."""
-    omitted: set[str] = {FindingCode.EFFECTS_DIFFER}
+    omitted: set[str] = {AppFindingCode.EFFECTS_DIFFER}
     if all(difference.outcome is not EffectOutcome.NOT_RECOVERED for difference in differences):
-        omitted.add(FindingCode.SCENARIO_NOT_RECOVERED)
+        omitted.add(AppFindingCode.SCENARIO_NOT_RECOVERED)
     failures = {}
     for name, check in run.results.items():
         if check.verdict is not Verdict.INVALID:

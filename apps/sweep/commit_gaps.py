@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.session_spec import CommitSample, RequestObservation, ScenarioRecording
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import CLIENTS
 
 # If fewer background commits are expected during a request, some execution will have none.
@@ -28,7 +29,7 @@ def find_commit_gaps(
         count = _count_own_commits(store, samples, recording.idle_commits)
         if count is None and not steps and _always_changes(store, samples, recording):
             yield Gap(
-                GapCode.COMMITS_NOT_SEPARATED,
+                AppGapCode.COMMITS_NOT_SEPARATED,
                 f"{label} may commit several times to SQLite in {store}, with no crash in between: "
                 "the number is unknown, as when its WAL is deleted after each request",
                 "Have the program keep a connection open. If it is in Python, `--driver sim` makes "
@@ -36,7 +37,7 @@ def find_commit_gaps(
             )
         elif count is not None and count > steps + 1:
             yield Gap(
-                GapCode.COMMITS_NOT_SEPARATED,
+                AppGapCode.COMMITS_NOT_SEPARATED,
                 f"{label} commits {count} times to SQLite in {store}, with too few steps to try a "
                 "crash between the commits",
                 _REMEDY,

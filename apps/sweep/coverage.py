@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.steps import Step, StepKind
 from weaklink.apps.sweep.effects.checker import list_unread_data
 from weaklink.apps.sweep.effects.records import ChangeKind, Measure, TableChange
@@ -110,15 +111,15 @@ class CoverageTable:
         is_stub = self._spared.get(name) == ""  # Only stubs are spared without a reason.
         if not is_used and is_stub:
             remedy = "If one should, give the stub's address to the application."
-            yield Gap(GapCode.STUB_NOT_CALLED, f"no request called the stub {name}", remedy)
+            yield Gap(AppGapCode.STUB_NOT_CALLED, f"no request called the stub {name}", remedy)
         elif not is_used:
             remedy = "If it works later, raise the plan's `settle`."
-            yield Gap(GapCode.SERVICE_NOT_SWEPT, f"no request caused work in {name}", remedy)
+            yield Gap(AppGapCode.SERVICE_NOT_SWEPT, f"no request caused work in {name}", remedy)
         elif not (has_cases or is_narrowed):
             remedy = "Reads get faults with `--thorough`, and a GET with `--request`."
-            yield Gap(GapCode.SERVICE_NOT_SWEPT, f"no case has a fault at {name}", remedy)
+            yield Gap(AppGapCode.SERVICE_NOT_SWEPT, f"no case has a fault at {name}", remedy)
         elif reason := self._spared.get(name):
-            yield Gap(GapCode.SERVICE_NOT_SWEPT, f"{name} is never crashed: {reason}", "")
+            yield Gap(AppGapCode.SERVICE_NOT_SWEPT, f"{name} is never crashed: {reason}", "")
 
         missed = [
             entry
@@ -128,7 +129,7 @@ class CoverageTable:
         ]
         if missed:
             message = f"{name} did not reach the step of {pluralize(len(missed), 'case')}"
-            yield Gap(GapCode.WRITE_NOT_REACHED, message, "The page lists them.")
+            yield Gap(AppGapCode.WRITE_NOT_REACHED, message, "The page lists them.")
 
     def _find_idle_work(self, name: str) -> Iterator[Gap]:
         recording = self._model.recording
@@ -138,7 +139,7 @@ class CoverageTable:
         )
         if steps or has_idle_writes:
             yield Gap(
-                GapCode.SERVICE_NOT_SWEPT,
+                AppGapCode.SERVICE_NOT_SWEPT,
                 f"the scheduled or idle work of {name} was not tested",
                 "`--thorough` adds faults only at the steps that recur within "
                 f"{format_duration(recording.idle_time)}.",
@@ -150,7 +151,7 @@ class CoverageTable:
             yield from list_unread_data(self._stores, store)
         if files := self._stores.written_files.get(name):
             yield Gap(
-                GapCode.STORE_NOT_OBSERVED,
+                AppGapCode.STORE_NOT_OBSERVED,
                 f"files in a volume of {name} were not compared: {_join(files)}",
                 f"Add a property, or pass `--ignore {name}.{FILES_TABLE}`.",
             )
@@ -166,13 +167,13 @@ class CoverageTable:
         is_final_receiver = all(event.step.sender != name for event in writes)
         if name in self._stores.unnamed:
             yield Gap(
-                GapCode.STORE_NOT_OBSERVED,
+                AppGapCode.STORE_NOT_OBSERVED,
                 f"the lasting Redis keys of {name} were not compared",
                 "Unless they are queues or caches, name them in `observe.redis`.",
             )
         elif is_final_receiver and (is_server or name in self._stores.opaque):
             yield Gap(
-                GapCode.STORE_NOT_OBSERVED,
+                AppGapCode.STORE_NOT_OBSERVED,
                 f"{name} receives {received[0].step.request}, but its data was not compared",
                 "If it stores any, replace it with a stub, or add a property.",
             )
@@ -181,14 +182,16 @@ class CoverageTable:
         recording = self._model.recording
         if reads := recording.writing_reads:
             yield Gap(
-                GapCode.REQUEST_NOT_SWEPT,
+                AppGapCode.REQUEST_NOT_SWEPT,
                 f"reads that write got no faults: {_join(reads)}",
                 f"Name them, as in `--request {shlex.quote(reads[0])}`.",
             )
         if self._has_checks:  # Otherwise these are gaps.
             for script, failure in recording.failures.items():
                 message = f"`{script}` does not work alone, so it was not compared: {failure}"
-                yield Gap(GapCode.REQUEST_NOT_SWEPT, message, "`--thorough` tries it under load.")
+                yield Gap(
+                    AppGapCode.REQUEST_NOT_SWEPT, message, "`--thorough` tries it under load."
+                )
 
     def _find_uncompared_requests(self) -> Iterator[Gap]:
         model = self._model
@@ -205,7 +208,7 @@ class CoverageTable:
         titles = [model.titles[name] for name in writes if not model.list_compared_tables(name)]
         if titles:
             message = f"no effect was compared for {_join(titles)}"
-            yield Gap(GapCode.NO_OBSERVED_EFFECTS, message, "A property can check the result.")
+            yield Gap(AppGapCode.NO_OBSERVED_EFFECTS, message, "A property can check the result.")
         yield from self._find_masked_effects()
 
     def _find_masked_effects(self) -> Iterator[Gap]:
@@ -224,14 +227,14 @@ class CoverageTable:
 
         if varying:
             message = f"changes that vary without a fault were not compared: {_join(varying)}"
-            yield Gap(GapCode.EFFECTS_MASKED, message, "A property can check them.")
+            yield Gap(AppGapCode.EFFECTS_MASKED, message, "A property can check them.")
         if large:
             message = f"too many rows or columns change to compare all values: {_join(large)}"
-            yield Gap(GapCode.EFFECTS_MASKED, message, "Have the scenario write less.")
+            yield Gap(AppGapCode.EFFECTS_MASKED, message, "Have the scenario write less.")
         if repeated:
             message = f"calls are repeated even without a fault: {_join(repeated)}"
             remedy = "Check that the application accepts the stub's response."
-            yield Gap(GapCode.EFFECTS_MASKED, message, remedy)
+            yield Gap(AppGapCode.EFFECTS_MASKED, message, remedy)
 
 
 def _involves(step: Step, service: str) -> bool:

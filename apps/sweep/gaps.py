@@ -8,12 +8,13 @@ from fnmatch import fnmatchcase
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.protocols.registry import DECODERS
 from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.gaps import Gap, mark_accepted
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import pluralize
 
@@ -40,18 +41,18 @@ _FLOW_REMEDIES = {
     "one of the plan's services over TCP.",
 }
 _UNOBSERVED_TRAFFIC = Gap(
-    GapCode.TRAFFIC_NOT_OBSERVED,
+    AppGapCode.TRAFFIC_NOT_OBSERVED,
     "connections that bypass the interception could not be observed",
     "That needs network namespaces and nftables, which `weaklink doctor` checks, and a plan "
     "without `network_backend: proxy` or `base_port`. Python programs can use `--driver sim`.",
 )
 ENDED_WHILE_LEARNING = Gap(
-    GapCode.NO_FAULT_INJECTED,
+    AppGapCode.NO_FAULT_INJECTED,
     "the sweep ended before it had learned the requests, and injected no fault",
     "Allow more time with `--max-time`. Such a sweep never passes, even if this gap is accepted.",
 )
 _SINGLE_CLIENT = Gap(
-    GapCode.RACE_WITH_ONE_CLIENT,
+    AppGapCode.RACE_WITH_ONE_CLIENT,
     "requests were held to find races, but there was no second client to race with",
     "Set `concurrency: 2` or more in the plan.",
 )
@@ -106,7 +107,7 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
     scenario_gaps: Sequence[Gap] = ()
 
 
-def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> tuple[Gap, ...]:
+def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[str]) -> tuple[Gap, ...]:
     """Return the gaps of a sweep, followed by one gap of each kind that its runs have."""
     gaps = [*_find_case_gaps(coverage), *map(_make_write_gap, _find_missed_writes(coverage))]
     gaps += [
@@ -126,7 +127,7 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     last_gap_by_code = {
         gap.code: gap
         for gap in run_gaps
-        if gap.code is not GapCode.STUB_NOT_CALLED and (gap.code, gap.message) not in known
+        if gap.code != AppGapCode.STUB_NOT_CALLED and (gap.code, gap.message) not in known
     }
     gaps += last_gap_by_code.values()
     return mark_accepted(gaps, accepted)
@@ -165,7 +166,7 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
     statuses = [entry.status for entry in coverage.cases]
     if count := statuses.count(SweepStatus.NOT_RUN):
         yield Gap(
-            GapCode.CASES_NOT_RUN,
+            AppGapCode.CASES_NOT_RUN,
             f"{count} of {pluralize(len(statuses), 'case')} did not run",
             "The sweep stopped at a failure. Continue it with `--resume`."
             if coverage.is_stopped
@@ -184,10 +185,10 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
             remedy = "Give the cases more time with `--max-time` and `--time-limit`."
         elif coverage.has_deselected_cases:
             remedy = "No case matches the selection. `--list` without it shows all cases."
-        yield Gap(GapCode.NO_FAULT_INJECTED, "the sweep injected no fault", remedy)
+        yield Gap(AppGapCode.NO_FAULT_INJECTED, "the sweep injected no fault", remedy)
     elif coverage.unmatched_options:
         yield Gap(
-            GapCode.NO_FAULT_INJECTED,
+            AppGapCode.NO_FAULT_INJECTED,
             f"no selected case matches {', '.join(coverage.unmatched_options)}",
             "Correct or remove that option. `--list --depth 2` shows all cases.",
         )
@@ -247,7 +248,7 @@ def _is_masked_form(masked: str, label: str) -> bool:
 
 def _make_write_gap(step: Step) -> Gap:
     return Gap(
-        GapCode.WRITE_NOT_REACHED,
+        AppGapCode.WRITE_NOT_REACHED,
         f"a fault did not reach {step.request} from {step.sender} to {step.receiver}",
         "If that label contains a random ID, put a digit in the IDs, so that they are masked. "
         "Otherwise record for longer, as with `--time-limit 10s`, or use `--driver sim`.",
@@ -275,11 +276,11 @@ def _is_housekeeping(flow: TrafficFlow, coverage: SweepCoverage) -> bool:
 def _make_flow_gap(flow: TrafficFlow) -> Gap:
     if flow.kind is TrafficKind.BLOCKED:
         remedy = suggest_stub(flow.receiver, flow.port, flow.stub)
-        return Gap(GapCode.CALL_BLOCKED, _fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow), remedy)
-    code = GapCode.TRAFFIC_NOT_INTERCEPTED
+        return Gap(AppGapCode.CALL_BLOCKED, _fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow), remedy)
+    code = AppGapCode.TRAFFIC_NOT_INTERCEPTED
     remedy = _FLOW_REMEDIES[flow.kind]
     if flow.kind is TrafficKind.AMBIGUOUS:
-        code = GapCode.REQUESTS_NOT_DISTINGUISHED
+        code = AppGapCode.REQUESTS_NOT_DISTINGUISHED
     description = _FLOW_DESCRIPTIONS[flow.kind] + (": {reason}" if flow.reason else "")
     return Gap(code, _fill_in(description, flow), _fill_in(remedy, flow))
 

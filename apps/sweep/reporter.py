@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.observed_steps import get_steps, get_traffic
 from weaklink.apps.intercept.traffic import UndecodedTraffic
 from weaklink.apps.plan_sections import COMPOSE, SweepSection
@@ -25,7 +26,7 @@ from weaklink.apps.sweep.scenario_gaps import find_scenario_gaps
 from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, ServiceCoverage, SweepFinding
 from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.gaps import Gap, mark_accepted
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import SearchEvent
@@ -80,9 +81,9 @@ class SweepReporter:
         if self._baseline.scenario_run:
             usual += self._baseline.scenario_run.notes
         for note in run.notes:
-            if note.code is NoteCode.SERVICE_UNREACHABLE and note not in usual:
+            if note.code == NoteCode.SERVICE_UNREACHABLE and note not in usual:
                 message = "a call to an outside server occurred only under faults, and was blocked"
-                self.blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, note.message)]
+                self.blocked_calls = [Gap(AppGapCode.CALL_BLOCKED, message, note.message)]
 
     def announce(self, case: SweepCase) -> list[SearchEvent]:
         """Return an event for the unaccepted findings that this case is the first to show."""

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.steps import EMPTY_REPLY_SUFFIX, Step, StepKind
 from weaklink.apps.sweep.commit_gaps import find_commit_gaps
 from weaklink.apps.sweep.databases import is_proxy
@@ -14,7 +15,7 @@ from weaklink.apps.sweep.effects.checker import find_store_gaps
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.session_spec import RequestId, RequestObservation
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.store.run_result import RunResult
 
 _COMPARED_PROTOCOLS = ("postgres", "mysql", "mongodb")  # Redis is compared only on request.
@@ -64,14 +65,16 @@ def _find_unswept_requests(
     is_empty = run.exit_code == EXIT_UNKNOWN and recording.failures and not recording.facts.scripts
     if run.exit_code != EXIT_OK and not is_empty:
         message = f"single requests did not pass without faults: {run.summary}"
-        yield Gap(GapCode.REQUEST_NOT_SWEPT, message, f"To investigate: {run.reproduce}")
+        yield Gap(AppGapCode.REQUEST_NOT_SWEPT, message, f"To investigate: {run.reproduce}")
     if not has_checks:
         for script, failure in recording.failures.items():
             message = f"the effects of `{script}` were not compared: {failure}"
-            yield Gap(GapCode.REQUEST_NOT_SWEPT, message, "Make it work alone, or add a property.")
+            yield Gap(
+                AppGapCode.REQUEST_NOT_SWEPT, message, "Make it work alone, or add a property."
+            )
     for name, reason in model.unswept.items():
         yield Gap(
-            GapCode.REQUEST_NOT_SWEPT,
+            AppGapCode.REQUEST_NOT_SWEPT,
             f"{model.titles[name]} could not be repeated without a fault: {reason}",
             "Use a test that sends the same requests each time. A recording of clicks needs "
             "sessions that survive a restart, and tokens that outlast the sweep.",
@@ -93,7 +96,7 @@ def _find_irregular_writes(model: ScenarioModel, name: RequestId) -> Iterator[Ga
     unique = [sorted(step for step in steps if counts[step] == 1) for steps in runs]
     if len(runs) > 1 and all(unique):
         yield Gap(
-            GapCode.WRITE_NOT_REACHED,
+            AppGapCode.WRITE_NOT_REACHED,
             f"{name.label} has a write with a new label each time: {unique[0][0].request}",
             "If that label contains a random ID, put a digit in the IDs to have them masked.",
         )
@@ -106,7 +109,7 @@ def _find_unknown_databases(sample: RequestObservation, known: Collection[str]) 
         for name in sorted(written):
             if name not in known and not is_proxy(name, events):
                 yield Gap(
-                    GapCode.STORE_NOT_OBSERVED,
+                    AppGapCode.STORE_NOT_OBSERVED,
                     f"{name} answers {protocol} requests, but its data was not compared",
                     f"In the plan's `services`, give a container `protocol: {protocol}` and its "
                     f"`port`, or a program its `url`. Or pass `--ignore '{name}.*'`.",
@@ -121,7 +124,7 @@ def _find_uncompared_requests(model: ScenarioModel, ignored: Collection[str]) ->
         changed = {change.key for sample in model.samples[name] for change in sample.effects}
         if changed - set(model.recording.facts.busy_tables):
             yield Gap(
-                GapCode.EFFECTS_MASKED,
+                AppGapCode.EFFECTS_MASKED,
                 f"all that {title} changes varies without a fault, and was not compared",
                 "If its effects take long, raise the plan's `settle`. Otherwise add a property.",
             )
@@ -149,7 +152,7 @@ def _has_commit_points(model: ScenarioModel, name: RequestId, ignored: Collectio
 
 def _make_unobserved_gap(subject: str) -> Gap:
     return Gap(
-        GapCode.NO_OBSERVED_EFFECTS,
+        AppGapCode.NO_OBSERVED_EFFECTS,
         f"{subject} changes nothing that is observed, so only its replies were checked",
         "Name its Redis keys in the plan's `observe`, replace the service that it calls with a "
         "stub, or add a property.",

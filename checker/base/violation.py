@@ -30,7 +30,7 @@ from weaklink.harness.contracts.checker import (
     ProofStatement,
     Verdict,
 )
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.findings import BaseFindingCode, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
@@ -51,7 +51,7 @@ class ConsistencyRule(Struct, frozen=True):
         clause: The rule's number in the checker's specification, such as "Z8".
     """
 
-    code: FindingCode
+    code: BaseFindingCode
     name: str
     headline: str
     clause: str = ""

@@ -20,11 +20,6 @@ from weaklink.harness.history.formatting import pluralize, truncate_end
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F
-from weaklink.harness.history.operation_report import (
-    ASSERTION_FAILED,
-    INCOMPARABLE,
-    get_operation_report,
-)
 from weaklink.harness.plan.schema import Thresholds
 
 MAX_ERRORS_SHOWN = 3
@@ -79,12 +74,16 @@ class EvidenceChecker:
             *self._check_reads(history),
             *self._check_faults(history),
         )
-        if not self._has_checks and not _has_assertions(history):
+        if not self._has_checks and not self._has_assertions(history):
             message = "nothing checks the results of the operations"
             findings += (FindingCode.NOTHING_CHECKED.finding(message),)
         if not findings:
             return CheckResult(Verdict.VALID)
         return CheckResult(Verdict.UNKNOWN, "; ".join(map(str, findings)), findings=findings)
+
+    def _has_assertions(self, history: History) -> bool:
+        """Return whether an assertion about a result was evaluated during the run."""
+        return bool(history.observations(ASSERTION_F))
 
     def _check_operations(self, history: History) -> Iterator[Finding]:
         """Yield a finding for each type of operation that succeeded too few times.
@@ -164,15 +163,6 @@ class EvidenceChecker:
                     fault=kind,
                     threshold="min_ok_ops_during_faults",
                 )
-
-
-def _has_assertions(history: History) -> bool:
-    """Return whether a node or an operation evaluated an assertion about a result."""
-    return bool(history.observations(ASSERTION_F)) or any(
-        call.last_op.code in (ASSERTION_FAILED, INCOMPARABLE)
-        or get_operation_report(call.last_op).checks
-        for call in history.calls
-    )
 
 
 def _explain_failures(name: str, calls: Sequence[Call], make_optional: str) -> Finding:

@@ -12,7 +12,6 @@ from weaklink.harness.client.served import classify_outcome
 from weaklink.harness.history.history import Call, History
 
 DEFAULT_RECOVERY_TIME = 5 * SECOND
-LIVE_TIMEOUT_SHARE = 0.01  # Allowed outside all windows, in addition to the timeouts of one stall.
 
 
 class NodeOutage(NamedTuple):
@@ -56,23 +55,22 @@ class FaultWindows:
     Args:
         history: The history with the faults.
         recovery_time: The plan's `recovery_time` in nanoseconds, or None if it sets none.
+
+    Attributes:
+        faults: The start and the end of each period with faults, in nanoseconds.
     """
 
     def __init__(self, history: History, recovery_time: Nanos | None) -> None:
         grace = DEFAULT_RECOVERY_TIME if recovery_time is None else recovery_time
-        self._faults = list(find_disturbed_periods(history))
-        self._windows = [(start, end + grace) for start, end in self._faults]
-        if recovery_time is None and self._faults:
+        self.faults = list(find_disturbed_periods(history))
+        self._windows = [(start, end + grace) for start, end in self.faults]
+        if recovery_time is None and self.faults:
             outages = list(find_node_outages(history.calls))
             self._windows = [(start, _extend(start, end, outages)) for start, end in self._windows]
 
     def overlaps(self, start: Nanos, end: Nanos) -> bool:
         """Return whether the period from `start` to `end`, in nanoseconds, overlaps a window."""
         return any(start <= closed and opened <= end for opened, closed in self._windows)
-
-    def measure_time_since_fault(self, time: Nanos) -> Nanos:
-        """Return how long before `time` the last fault ended, or 0 if none has, in nanoseconds."""
-        return min((time - end for _, end in self._faults if end <= time), default=0)
 
 
 def _extend(start: Nanos, end: Nanos, outages: Sequence[NodeOutage]) -> Nanos:

@@ -15,7 +15,6 @@ class ErrorCode(StrEnum):
     INVALID_HISTORY = "invalid-history"
     INVALID_SHELL_COMMAND = "invalid-shell-command"
     IMPORT_FAILED = "import-failed"
-    WORKLOAD_CODE_ERROR = "workload-code-error"
     RESULTS_FORMAT = "results-format"
     RESULTS_UNREADABLE = "results-unreadable"
     RESULTS_UNWRITABLE = "results-unwritable"
@@ -59,12 +58,10 @@ class ErrorCode(StrEnum):
     # Hosts
     DEPENDENCY_MISSING = "dependency-missing"
     CWD_UNAVAILABLE = "cwd-unavailable"
-    CHECKPOINT_UNAVAILABLE = "checkpoint-unavailable"
     INSTALL_FAILED = "install-failed"
     BUILD_FAILED = "build-failed"
     SPAWN_FAILED = "spawn-failed"
     COMMAND_FAILED = "command-failed"
-    STORE_UNAVAILABLE = "store-unavailable"
     COMMAND_TIMEOUT = "command-timeout"
     HOST_CALL_FAILED = "host-call-failed"
     CLEANUP_TIMEOUT = "cleanup-timeout"
@@ -81,10 +78,6 @@ class ErrorCode(StrEnum):
     PROXY_LOST = "proxy-lost"
     INVALID_FRAME = "invalid-frame"
 
-    # Containers
-    ENGINE_UNAVAILABLE = "engine-unavailable"
-    ENGINE_REQUEST_FAILED = "engine-request-failed"
-
     # Remote hosts
     SSH_CONFIG_UNSUPPORTED = "ssh-config-unsupported"
     SSH_CONNECT_FAILED = "ssh-connect-failed"
@@ -98,10 +91,6 @@ class ErrorCode(StrEnum):
     AGENT_LOST = "agent-lost"
 
     # Simulation
-    SIMULATION_UNSUPPORTED = "simulation-unsupported"
-    SIMULATION_DEADLOCK = "simulation-deadlock"
-    SIMULATION_STALLED = "simulation-stalled"
-    SIMULATION_WAIT_TIMEOUT = "simulation-wait-timeout"
     CONTROLLER_CRASHED = "controller-crashed"
     TIMER_LIVELOCK = "timer-livelock"
     INVALID_EFFECT = "invalid-effect"

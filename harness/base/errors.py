@@ -3,7 +3,7 @@
     WeaklinkError
     ├── UserError                invalid plan, argument or file: exit code 254
     │   ├── PlanError            all errors in a plan
-    │   ├── WorkloadCodeError    a bug in a Python workload or property
+    │   ├── FatalClientError     a client found a mistake that ends the run
     │   └── HistoryError         a history that cannot be read
     ├── InfrastructureError      a host, process or node failed: exit code 255
     └── InvariantViolationError  a state machine violated an invariant
@@ -186,10 +186,8 @@ class PlanError(UserError):
         return cls([ValidationIssue(location, "", message, code)])
 
 
-class WorkloadCodeError(UserError):
-    """A Python workload or property has a bug. The message names the file and the line."""
-
-    code: str = ErrorCode.WORKLOAD_CODE_ERROR
+class FatalClientError(UserError):
+    """Ends the run if a client raises it. Any other exception is the outcome of an operation."""
 
 
 class PlanWarning(Warning):

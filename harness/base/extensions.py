@@ -16,6 +16,9 @@ replace any of them. Only a command can be wrapped, to give it more options (`EX
 `PlanKind` (plan/kind.py) for a plan. That struct names the subclasses that build, check, report
 and fuzz this plan. Every other plan has the standard kind, and uses the harness's own classes.
 
+A package defines its own codes for findings, gaps, errors and notes, and describes them to the
+harness in `PACKAGE_CODES` (base/package_codes.py). Saved results hold codes as strings.
+
 This is not a public plugin system. Users name their own components as "module:factory".
 """
 

@@ -12,5 +12,3 @@ WORK_DIR = "work"
 SYNCED_DIR = "safe"
 DATA_DIR = "data"
 DISK_DIRECTORIES = (WORK_DIR, SYNCED_DIR, DATA_DIR)
-
-TRUST_DIRECTORY = "trusted.certs"  # Has the certificate of a run's authority, and no key.

@@ -7,6 +7,8 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from weaklink.harness.base.package_codes import PACKAGE_CODES, SavedCode
+
 
 class NoteCode(StrEnum):
     """Identifies a kind of note. docs/reference/codes.md describes each of them."""
@@ -36,22 +38,10 @@ class NoteCode(StrEnum):
     ABSENT_NODE_EXITED = "absent-node-exited"
     NO_NETWORK_ISOLATION = "no-network-isolation"
     SERVICE_UNREACHABLE = "service-unreachable"
-    VARIABLE_IGNORED = "variable-ignored"
     LINKS_UNUSED = "links-unused"
     HASH_SEED_NOT_FIXED = "hash-seed-not-fixed"
     NONDETERMINISTIC_RUN = "nondeterministic-run"
-    NATIVE_THREADS = "native-threads"
-    HARDWARE_RANDOMNESS = "hardware-randomness"
-    RANDOM_ADDRESSES = "random-addresses"
-    UNSTABLE_PATHS = "unstable-paths"
-    PARTIAL_SIMULATION = "partial-simulation"
-    SIMULATED_PROCESS_WARNING = "simulated-process-warning"
-    SCHEDULE_SEARCH = "schedule-search"
-    SCHEDULE_DELAY = "schedule-delay"
     NO_FILESYSTEM_ISOLATION = "no-filesystem-isolation"
-    WRITTEN_OUTSIDE_DATA = "written-outside-data"
-    PACKAGES_COMPILED = "packages-compiled"
-    BREAKPOINT_NOT_REACHED = "breakpoint-not-reached"
     RANDOM_SETTINGS = "random-settings"
     RESULTS_NOT_SAVED = "results-not-saved"
     DETAILS_OMITTED = "details-omitted"
@@ -59,38 +49,23 @@ class NoteCode(StrEnum):
     REPORT_FAILED = "report-failed"
     TRACEBACK_SAVED = "traceback-saved"
 
-    # Only in runs that an earlier version saved
-    CONVERGENCE_NOT_CHECKED = "convergence-not-checked"
-    STUB_ROUTE_MISSING = "stub-route-missing"
-    STUB_REQUEST_INVALID = "stub-request-invalid"
-    STUB_NOT_CALLED = "stub-not-called"
-
 
 # The notes that name a reason why the seed may not reproduce a simulated run.
-NONDETERMINISM_CODES = frozenset(
-    {
-        NoteCode.HASH_SEED_NOT_FIXED,
-        NoteCode.NATIVE_THREADS,
-        NoteCode.HARDWARE_RANDOMNESS,
-        NoteCode.RANDOM_ADDRESSES,
-        NoteCode.UNSTABLE_PATHS,
-        NoteCode.PARTIAL_SIMULATION,
-        NoteCode.SIMULATED_PROCESS_WARNING,
-        NoteCode.NO_FILESYSTEM_ISOLATION,
-        NoteCode.PACKAGES_COMPILED,
-    }
-)
+_NONDETERMINISM_CODES = (NoteCode.HASH_SEED_NOT_FIXED, NoteCode.NO_FILESYSTEM_ISOLATION)
 
 
-def find_nondeterminism_codes(notes: Iterable[RunNote]) -> tuple[NoteCode, ...]:
+def find_nondeterminism_codes(notes: Iterable[RunNote]) -> tuple[str, ...]:
     """Return the distinct codes of the notes that may explain why a replay differs."""
-    return tuple(dict.fromkeys(note.code for note in notes if note.code in NONDETERMINISM_CODES))
+    causes: set[str] = set(_NONDETERMINISM_CODES)
+    for package in PACKAGE_CODES.values():
+        causes.update(package.nondeterminism_notes)
+    return tuple(dict.fromkeys(note.code for note in notes if note.code in causes))
 
 
 class RunNote(Struct, frozen=True):
     """A remark about a run. Programs use its `code`, and never its `message`."""
 
-    code: NoteCode
+    code: SavedCode
     message: str
 
     def __str__(self) -> str:

@@ -19,6 +19,7 @@ from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.client.envelope import find_error_condition
 from weaklink.harness.client.http_session import find_redirect_path
 from weaklink.harness.client.outcome import DeclaredFailureError, IndeterminateError
+from weaklink.harness.client.request_codes import SUSPECTED_ERROR
 from weaklink.harness.client.requests import HttpRequest
 from weaklink.harness.client.response import (
     NOT_FOUND_CODE,
@@ -29,7 +30,6 @@ from weaklink.harness.client.response import (
 from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import FAIL, INFO, OK
-from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _UNSERVED_CLIENT_ERRORS = (401, 403, 407, 408, 429)
@@ -52,9 +52,9 @@ class RequestOutcome(Struct, frozen=True):
         is_served: Whether the system gave an answer that a healthy system can give.
         is_declared: Whether the plan or the workload's code declares this outcome.
         needs_login: Whether the server does not seem to accept the client's session.
-        is_read: As in `OperationReport`.
-        status: As in `OperationReport`.
-        condition: As in `OperationReport`.
+        is_read: Whether the request has a safe HTTP method, such as GET.
+        status: The HTTP status, or 0.
+        condition: A value of `fail_if` that matches the response, in YAML. Empty without one.
     """
 
     type: str = OK

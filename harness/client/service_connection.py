@@ -23,6 +23,7 @@ from weaklink.harness.client.outcome import (
     complete_from_exception,
 )
 from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient, had_no_effect
+from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS
 from weaklink.harness.client.request_outcome import (
     RequestOutcome,
     apply_declarations,
@@ -36,7 +37,6 @@ from weaklink.harness.client.services import CommandResult, RequestTarget
 from weaklink.harness.client.sql import SqlRequestExecutor, SqlStatement
 from weaklink.harness.client.sql_session import SqlClient
 from weaklink.harness.history.op import FAIL, INFO, OK, invoke
-from weaklink.harness.history.operation_report import ERROR_REPLY, NO_ROWS
 
 # The error codes with which Redis refuses commands because of its own state.
 _REDIS_STATE_ERRORS = frozenset(

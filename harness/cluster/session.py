@@ -260,7 +260,7 @@ class ClusterSession(BaseClusterSession):
     async def describe_blocked_calls(self) -> list[str]:
         """Return a hint for each server outside the system that a node has tried to reach."""
         notes = await self._cluster.collect_notes()
-        return [note.message for note in notes if note.code is NoteCode.SERVICE_UNREACHABLE]
+        return [note.message for note in notes if note.code == NoteCode.SERVICE_UNREACHABLE]
 
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results. Wait for restarted nodes."""

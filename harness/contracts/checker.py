@@ -12,7 +12,7 @@ from msgspec.structs import force_setattr, replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.gaps import Gap, mark_accepted
 from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
@@ -380,7 +380,7 @@ class CheckResult(Struct, frozen=True):
         return cls(Verdict.UNKNOWN, finding.message, data or {}, findings=(finding,))
 
 
-def apply_gaps(result: CheckResult, accepted: Collection[GapCode]) -> CheckResult:
+def apply_gaps(result: CheckResult, accepted: Collection[str]) -> CheckResult:
     """Return `result`, made unknown if it has no violation, but a gap that is not `accepted`."""
     result = replace(result, gaps=mark_accepted(result.gaps, accepted))
     findings = tuple(gap.to_finding() for gap in result.gaps if not gap.is_accepted)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import StrEnum
-from typing import Any
+from typing import Any, Self
 
 from msgspec import Struct
 
@@ -73,15 +73,12 @@ def list_remedies(findings: Iterable[Finding], message: str | None) -> list[str]
     return lines
 
 
-class FindingCode(StrEnum):
-    """The codes of the built-in checkers, each followed by the names of its identifying fields.
-
-    docs/reference/codes.md describes each code.
-    """
+class BaseFindingCode(StrEnum):
+    """An enum of codes, each followed by the names of its identifying fields."""
 
     identifying_fields: tuple[str, ...]
 
-    def __new__(cls, value: str, *identifying_fields: str) -> FindingCode:
+    def __new__(cls, value: str, *identifying_fields: str) -> Self:
         """Create an enum member from its code and the names of its identifying fields."""
         member = str.__new__(cls, value)
         member._value_ = value
@@ -102,6 +99,10 @@ class FindingCode(StrEnum):
         return Finding(
             self.value, message, identity, details, remedy or DEFAULT_REMEDIES.get(self, "")
         )
+
+
+class FindingCode(BaseFindingCode):
+    """The codes of the built-in checkers. docs/reference/codes.md describes each of them."""
 
     # Any checker: no verdict
     TIME_LIMIT = "time-limit"
@@ -148,11 +149,6 @@ class FindingCode(StrEnum):
     REQUEST_HUNG = "request-hung"
     BASELINE_FAILED = "baseline-failed", "operation"
     RECOVERED_LATE = "recovered-late"
-    RECOVERED_PARTLY = "recovered-partly"
-    HANG_WITHOUT_LIMIT = "hang-without-limit"
-    EFFECTS_DIFFER = "effects-differ", "request", "outcome"
-    SCENARIO_NOT_RECOVERED = "scenario-not-recovered", "request"
-    CASE_NOT_COMPLETED = "case-not-completed"
     RECOVERY_NOT_OBSERVED = "recovery-not-observed"
     OUTAGE_AFTER_CORRUPTION = "outage-after-corruption"
     REPLICAS_DIVERGED = "replicas-diverged"
@@ -165,31 +161,6 @@ class FindingCode(StrEnum):
     ASSERTION_FAILED = "assertion-failed", "assertion"
     UNREACHABLE_REACHED = "unreachable-reached", "assertion"
     NODE_REPORT_UNREADABLE = "node-report-unreadable"
-
-    # Properties
-    PROPERTY_ITEMS_MISSING = "property-items-missing"
-    PROPERTY_ITEMS_DUPLICATED = "property-items-duplicated"
-    PROPERTY_REJECTED_APPLIED = "property-rejected-applied"
-    PROPERTY_ITEMS_INVENTED = "property-items-invented"
-    PROPERTY_NOT_EMPTY = "property-not-empty"
-    PROPERTY_EMPTY = "property-empty"
-    PROPERTY_WRONG_VALUE = "property-wrong-value", "found"
-    PROPERTY_WRONG_COUNT = "property-wrong-count"
-    PROPERTY_FUNCTION_FAILED = "property-function-failed", "message"
-    OPERATION_ASSERTION_FAILED = "operation-assertion-failed", "operation"
-    OPERATION_EXCEPTION_UNEXPLAINED = "operation-exception-unexplained"
-    OPERATION_NOT_SERVED = "operation-not-served", "operation"
-    OPERATION_RESPONSE_UNCLASSIFIED = "operation-response-unclassified", "operation"
-    OPERATION_SHAPE_MISMATCH = "operation-shape-mismatch", "operation"
-    OPERATION_ASSERTION_UNDECIDED = "operation-assertion-undecided", "operation"
-    OPERATION_FOUND_NOTHING = "operation-found-nothing", "operation"
-    PROPERTY_QUERY_FAILED = "property-query-failed"
-    PROPERTY_NOT_EVALUATED = "property-not-evaluated"
-    PROPERTY_AMBIGUOUS_RESULT = "property-ambiguous-result"
-    PROPERTY_SHAPE_MISMATCH = "property-shape-mismatch"
-    PROPERTY_NO_BASELINE = "property-no-baseline"
-    PROPERTY_NOTHING_COMPARED = "property-nothing-compared"
-    PROPERTY_STILL_CONVERGING = "property-still-converging"
 
     # Linearizability and bounded staleness
     NOT_LINEARIZABLE = "not-linearizable", "operation", "outcome"
@@ -299,7 +270,7 @@ class FindingCode(StrEnum):
 _LONGER_RUN = "Run for longer, with --time-limit or the plan's `time_limit`."
 
 # How to resolve the findings that never show a violation, unless the checker knows more.
-DEFAULT_REMEDIES = {
+DEFAULT_REMEDIES: dict[str, str] = {
     FindingCode.TIME_LIMIT: "Check the history again with a longer time limit.",
     FindingCode.MEMORY_LIMIT: "Check the history again with a larger memory limit.",
     FindingCode.OUT_OF_MEMORY: "Free some memory, and check the history again with --jobs 1.",

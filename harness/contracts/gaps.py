@@ -1,4 +1,4 @@
-"""Gaps: what a run or a sweep should have checked, but did not.
+"""Gaps: what a run or a search should have checked, but did not.
 
 A gap makes the status UNKNOWN, unless the plan or the command line accepts its code. It is shown
 either way. A check that does not apply to the system is not a gap.
@@ -12,6 +12,7 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.package_codes import PACKAGE_CODES, SavedCode
 from weaklink.harness.contracts.findings import Finding
 
 
@@ -22,14 +23,8 @@ class GapCode(StrEnum):
     CHECK_SKIPPED = "check-skipped"
     RUN_NOT_FINISHED = "run-not-finished"
     READS_NOT_CHECKED = "reads-not-checked"
-    EXPECT_NOT_EVALUATED = "expect-not-evaluated"
-    STUB_ROUTE_MISSING = "stub-route-missing"
-    STUB_REQUEST_INVALID = "stub-request-invalid"
-    STUB_NOT_CALLED = "stub-not-called"
     RECOVERY_NOT_CHECKED = "recovery-not-checked"
     NODE_NOT_SERVING = "node-not-serving"
-    ERRORS_NOT_STOPPED = "errors-not-stopped"
-    BROKEN_CONNECTION_KEPT = "broken-connection-kept"
     MEMBERSHIP_NOT_RESTORED = "membership-not-restored"
     MEMBER_EXIT_UNEXPLAINED = "member-exit-unexplained"
     NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"
@@ -40,36 +35,19 @@ class GapCode(StrEnum):
     RUNS_WITHOUT_VERDICT = "runs-without-verdict"
     FAULTS_NOT_TESTED = "faults-not-tested"
     OPERATION_NOT_TESTED = "operation-not-tested"
-    STEPS_NOT_RECORDED = "steps-not-recorded"
-
-    # Sweeps
-    CASES_NOT_RUN = "cases-not-run"
-    NO_FAULT_INJECTED = "no-fault-injected"
-    WRITE_NOT_REACHED = "write-not-reached"
-    COMMITS_NOT_SEPARATED = "commits-not-separated"
-    CALL_BLOCKED = "call-blocked"
-    TRAFFIC_NOT_INTERCEPTED = "traffic-not-intercepted"
-    TRAFFIC_NOT_OBSERVED = "traffic-not-observed"
-    REQUESTS_NOT_DISTINGUISHED = "requests-not-distinguished"
-    STORE_NOT_OBSERVED = "store-not-observed"
-    NO_OBSERVED_EFFECTS = "no-observed-effects"
-    EFFECTS_MASKED = "effects-masked"
-    REQUEST_NOT_SWEPT = "request-not-swept"
-    SERVICE_NOT_SWEPT = "service-not-swept"
-    RACE_WITH_ONE_CLIENT = "race-with-one-client"
 
 
 class Gap(Struct, frozen=True):
     """Something that was not checked.
 
     Attributes:
-        code: The kind of gap.
+        code: The kind of gap: a `GapCode`, or the code of an optional package.
         message: What was not checked, and why.
         remedy: How to have it checked, with the line or the option to add.
         is_accepted: Whether the user accepts gaps with this code.
     """
 
-    code: GapCode
+    code: SavedCode
     message: str
     remedy: str
     is_accepted: bool = False
@@ -94,9 +72,17 @@ class Gap(Struct, frozen=True):
             f"To pass without this check, add `accept_gaps: [{self.code}]` to the plan, or use "
             "--accept-gap."
         )
-        return Finding(self.code.value, self.message, remedy=f"{self.remedy}\n{accept}")
+        return Finding(str(self.code), self.message, remedy=f"{self.remedy}\n{accept}")
 
 
-def mark_accepted(gaps: Iterable[Gap], accepted: Collection[GapCode]) -> tuple[Gap, ...]:
+def list_gap_codes() -> tuple[str, ...]:
+    """Return the code of every gap that a user can accept, including those of optional packages."""
+    codes = [code.value for code in GapCode]
+    for package in PACKAGE_CODES.values():
+        codes += map(str, package.gaps)
+    return tuple(codes)
+
+
+def mark_accepted(gaps: Iterable[Gap], accepted: Collection[str]) -> tuple[Gap, ...]:
     """Return `gaps`, with `is_accepted` set on those whose code is in `accepted`."""
     return tuple(replace(gap, is_accepted=gap.code in accepted) for gap in gaps)

@@ -66,7 +66,7 @@ class Op(Struct, frozen=True, gc=False):
             that a healthy system can give, such as a rejection.
         declared: In a completion of a custom operation that is not ok, True if the plan or the
             workload's code declares this outcome, as with `fail_on` or `weaklink.Rejected`.
-        report: In a completion of a custom operation, an `OperationReport` as JSON data.
+        report: In a completion, JSON data that the client passes to its workload's checkers.
     """
 
     index: int

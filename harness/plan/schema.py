@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache, partial
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -33,7 +33,7 @@ from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.contracts.gaps import list_gap_codes
 from weaklink.harness.contracts.performance import PerformanceLimit
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
@@ -49,6 +49,11 @@ SERVICES = "services"  # The system of a plan with several kinds of processes.
 NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses directly.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
+
+if TYPE_CHECKING:
+    AcceptedGap = str
+else:  # The choices depend on the optional packages that are present.
+    AcceptedGap = Literal[list_gap_codes()]
 
 LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
@@ -441,7 +446,7 @@ class PlanDocument(Options, kw_only=False):
     limits: OneOrMany[PerformanceLimit] = ()
     checkers: OneOrMany[str] = ()
     expect: Mapping[str, Verdict | Annotated[tuple[str, ...], Meta(min_length=1)]] = {}
-    accept_gaps: OneOrMany[GapCode] = ()
+    accept_gaps: OneOrMany[AcceptedGap] = ()
     thresholds: Thresholds = Thresholds()
     stop_on: Literal["", "invalid"] = ""
     logs: LogRules = LogRules()

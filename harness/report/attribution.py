@@ -15,6 +15,7 @@ from msgspec import Struct
 from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.contracts.findings import FindingCode, find_crash_time
@@ -93,6 +94,15 @@ def _has_resource_exhaustion(outcome: CheckOutcome) -> bool:
     return any(_is_resource_exhaustion(f.code, f.identity | f.details) for f in outcome.findings)
 
 
+def _find_plan_mistake(codes: Sequence[str]) -> FailureAttribution | None:
+    """Attribute a failure to the plan if an optional package says so for one of its codes."""
+    for package in PACKAGE_CODES.values():
+        for code in codes:
+            if code in package.plan_mistakes:
+                return FailureAttribution(PLAN, package.plan_mistakes[code])
+    return None
+
+
 def attribute_error(error: ErrorInfo) -> FailureAttribution:
     """Guess whether the system, plan, harness or machine caused an error that aborted a run."""
     if _is_resource_exhaustion(error.code, error.fields):
@@ -103,8 +113,8 @@ def attribute_error(error: ErrorInfo) -> FailureAttribution:
         return FailureAttribution(
             SYSTEM, "Your code raised an exception. The traceback is in weaklink.log."
         )
-    if error.code == ErrorCode.WORKLOAD_CODE_ERROR:
-        return FailureAttribution(PLAN, "The workload or a property has a bug in its Python code.")
+    if mistake := _find_plan_mistake([error.code]):
+        return mistake
     if error.code == ErrorCode.INVALID_RETURN_VALUE:
         return FailureAttribution(
             SYSTEM, "A method of your adapter returned a value of the wrong type."
@@ -204,10 +214,8 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         return FailureAttribution(
             HARNESS, "A checker crashed. Please report it, unless it is a custom checker."
         )
-    if outcome.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH, FindingCode.PROPERTY_AMBIGUOUS_RESULT):
-        return FailureAttribution(
-            PLAN, "The property's expectation does not fit the result of its query."
-        )
+    if mistake := _find_plan_mistake([finding.code for finding in outcome.findings]):
+        return mistake
     peers_down = any(finding.details.get("peers_down") for finding in outcome.findings)
     if _has_resource_exhaustion(outcome) or (check_name == "node-crashes" and not peers_down):
         return FailureAttribution(

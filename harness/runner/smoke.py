@@ -25,11 +25,12 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
+from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import list_remedies
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.gaps import Gap, mark_accepted
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -333,7 +334,7 @@ class SmokeChecker:
 def _list_gaps(plan: Plan, gaps: Iterable[Gap]) -> Iterator[SmokeStep]:
     """Yield a step for each of the driver's gaps that a full run would have too."""
     for gap in mark_accepted(gaps, plan.accept_gaps):
-        if gap.code in (GapCode.STUB_ROUTE_MISSING, GapCode.STUB_REQUEST_INVALID):
+        if any(gap.code in package.smoke_gaps for package in PACKAGE_CODES.values()):
             verdict = Verdict.VALID if gap.is_accepted else Verdict.UNKNOWN
             yield SmokeStep(
                 "check", COMPLETENESS_CHECK, verdict, gap.is_accepted, str(gap), remedy=gap.advice

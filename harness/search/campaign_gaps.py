@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
+from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
@@ -42,10 +43,8 @@ _EXPECTED_OF_RANDOM_PLANS = frozenset(
         FindingCode.RECOVERY_NOT_OBSERVED,
         FindingCode.REPLICA_BEHIND,
         FindingCode.REPLICA_STATE_MISSING,
-        FindingCode.PROPERTY_NOTHING_COMPARED,
         GapCode.CHECK_SKIPPED,
         GapCode.RECOVERY_NOT_CHECKED,
-        GapCode.STUB_NOT_CALLED,
     }
 )
 
@@ -101,6 +100,12 @@ def _find_untested_crash(plan: Plan) -> Gap | None:
     )
 
 
+def _is_expected_of_random_plans(code: str) -> bool:
+    if code in _EXPECTED_OF_RANDOM_PLANS:
+        return True
+    return any(code in package.expected_of_random_plans for package in PACKAGE_CODES.values())
+
+
 class BasePlanVerdicts:
     """Decides whether the unknown runs that `fuzz` generated from `base` are a gap."""
 
@@ -119,7 +124,7 @@ class BasePlanVerdicts:
         checks = [check for check in run.results.values() if not check.accepted_reason]
         codes = {finding.code for check in checks for finding in check.findings}
         # With an error, the program has rejected a setting or a size that was declared safe.
-        if run.error or not codes <= _EXPECTED_OF_RANDOM_PLANS:
+        if run.error or not all(map(_is_expected_of_random_plans, codes)):
             self._suspicious = self._suspicious or run
 
     def find_gaps(self) -> Sequence[Gap]:

@@ -8,6 +8,7 @@ from itertools import zip_longest
 
 from msgspec import Struct
 
+from weaklink.harness.base.package_codes import SavedCode
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.formatting import sanitize_line
 
@@ -58,7 +59,7 @@ class ReplayResult(Struct, frozen=True):
 
     status: ReplayStatus
     first_difference: HistoryDifference | None = None
-    likely_causes: tuple[NoteCode, ...] = ()
+    likely_causes: tuple[SavedCode, ...] = ()
     error: str = ""
 
     @property

@@ -18,6 +18,7 @@ from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import (
     CheckResult,
@@ -55,7 +56,7 @@ COMPLETENESS_CHECK = "completeness"
 # A plan's `expect`: by check, a verdict or the names of the violations that it must find.
 Expectations = Mapping[str, str | tuple[str, ...]]
 
-_ERROR_CODES = frozenset(ErrorCode)  # The findings whose details are `ErrorFields`.
+_ERROR_CODES = frozenset(ErrorCode)
 _ERROR_REMEDY = "Repeat the run with -v. If the error recurs, run `weaklink doctor`."
 _MAX_HEADLINE_LENGTH = 160  # In characters.
 
@@ -98,7 +99,7 @@ class CheckOutcome(Struct, frozen=True):
     @property
     def crash_cause(self) -> str:
         """The exception type or panic message if the first finding is a crash, or else ""."""
-        if self.findings and self.findings[0].code in _ERROR_CODES:
+        if self.findings and _is_error_code(self.findings[0].code):
             return find_crash_cause(self.findings[0].details)
         return ""
 
@@ -291,10 +292,15 @@ def _get_findings(result: CheckResult) -> tuple[Finding, ...]:
         return result.findings
     return tuple(
         replace(finding, remedy=finding.remedy or _ERROR_REMEDY)
-        if finding.code in _ERROR_CODES
+        if _is_error_code(finding.code)
         else finding
         for finding in result.findings
     )
+
+
+def _is_error_code(code: str) -> bool:
+    """Return whether a finding with this code is an error, whose details are `ErrorFields`."""
+    return code in _ERROR_CODES or any(code in package.errors for package in PACKAGE_CODES.values())
 
 
 def make_custom_finding(message: str) -> Finding:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.codes import AppGapCode, AppNoteCode
 from weaklink.apps.compose.container_spec import (
     COMMAND_CONTAINER,
     RestartLimits,
@@ -30,7 +31,6 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     DISK_FULL,
@@ -110,7 +110,7 @@ class ContainerCluster(ApplicationCluster):
 
     async def _add_call_hints(self, error: InfrastructureError) -> InfrastructureError:
         """Add the blocked calls, and those that a stub rejected, to a start-up error."""
-        gaps = (gap for gap in self.stubs.find_gaps() if gap.code != GapCode.STUB_NOT_CALLED)
+        gaps = (gap for gap in self.stubs.find_gaps() if gap.code != AppGapCode.STUB_NOT_CALLED)
         hints = [error.info.fields.get("hint"), *(f"{gap.message}. {gap.remedy}" for gap in gaps)]
         with suppress(InfrastructureError):
             hints += await self._outside.describe_calls()
@@ -263,5 +263,5 @@ class ContainerCluster(ApplicationCluster):
                 f"the Compose file uses {', '.join(names)} of your shell, which Weaklink does not "
                 f"pass on; to pass one, add `variables: {{{example}}}` to `system`"
             )
-            notes.append(RunNote(NoteCode.VARIABLE_IGNORED, message))
+            notes.append(RunNote(AppNoteCode.VARIABLE_IGNORED, message))
         return notes

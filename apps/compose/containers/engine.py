@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import quote, urlsplit
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.compose.containers.engine_address import (
     START_HINT,
     UNIX_SCHEME,
@@ -22,7 +23,6 @@ from weaklink.apps.compose.containers.engine_address import (
     make_unavailable_error,
 )
 from weaklink.apps.requirements import require_compose_extra
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 T = TypeVar("T")
@@ -155,7 +155,7 @@ def engine_errors(action: str) -> Iterator[None]:
     except (DockerException, OSError) as error:
         reason = str(getattr(error, "explanation", "") or error)
         raise InfrastructureError(
-            f"cannot {action}: {reason}", code=ErrorCode.ENGINE_REQUEST_FAILED, output=reason
+            f"cannot {action}: {reason}", code=AppErrorCode.ENGINE_REQUEST_FAILED, output=reason
         ) from None
 
 

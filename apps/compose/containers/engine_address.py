@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 UNIX_SCHEME = "unix://"
@@ -70,7 +70,7 @@ class EngineAddress(Struct, frozen=True):
 
 def make_unavailable_error(message: str) -> InfrastructureError:
     """Return the error for an engine that cannot be used."""
-    return InfrastructureError(message, code=ErrorCode.ENGINE_UNAVAILABLE)
+    return InfrastructureError(message, code=AppErrorCode.ENGINE_UNAVAILABLE)
 
 
 def find_engine_address() -> EngineAddress:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.compose.container_spec import ContainerProject
 from weaklink.apps.compose.containers import helper_main
 from weaklink.apps.compose.containers.engine import run_in_thread
@@ -176,7 +177,7 @@ class ContainerHosts:
 
     def _report_loss(self, loop: asyncio.AbstractEventLoop, host: ContainerHost) -> None:
         message = f"{host.name}: {host.holder.connection.loss}"
-        error = InfrastructureError(message, code=ErrorCode.ENGINE_UNAVAILABLE)
+        error = InfrastructureError(message, code=AppErrorCode.ENGINE_UNAVAILABLE)
         if self._project:
             with contextlib.suppress(RuntimeError):  # The run has just ended.
                 loop.call_soon_threadsafe(self.on_loss, error)

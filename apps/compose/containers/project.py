@@ -26,6 +26,7 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.compose.container_spec import (
     CONTAINER_TRUST_DIRECTORY,
     FILE_ATTRIBUTES,
@@ -61,11 +62,10 @@ from weaklink.apps.compose.containers.workspace import (
     VolumeWorkspace,
     open_workspace,
 )
-from weaklink.apps.intercept.certificates import RunAuthority, add_trust_variables
+from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority, add_trust_variables
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.node_state import NodeId
@@ -347,7 +347,7 @@ class EngineProject:
             lines = [line for line in output.strip().splitlines() if "level=warning" not in line]
             raise InfrastructureError(
                 f"cannot {action}",
-                code=ErrorCode.BUILD_FAILED if is_build else ErrorCode.ENGINE_REQUEST_FAILED,
+                code=ErrorCode.BUILD_FAILED if is_build else AppErrorCode.ENGINE_REQUEST_FAILED,
                 log_tail="\n".join(lines[-OUTPUT_TAIL_LINES:]),
             )
 

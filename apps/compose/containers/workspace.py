@@ -15,12 +15,12 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.compose.containers import helper_image, helper_main
 from weaklink.apps.compose.containers.engine import engine_errors, make_labels
 from weaklink.apps.compose.containers.engine_address import UNIX_SCHEME, EngineAddress
 from weaklink.apps.compose.containers.helper import HelperFactory, make_bind, make_volume_mount
 from weaklink.apps.compose.containers.helper_connection import CALL_TIMEOUT_S, HelperConnection
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import LOGGER
 from weaklink.harness.drivers.live.hosts.capability_probe import which
@@ -95,7 +95,7 @@ class VolumeWorkspace:
             self._uploader.upload(sources, excluded)
         except OSError as error:
             message = f"cannot copy a bind mount to the container engine: {error}"
-            raise InfrastructureError(message, code=ErrorCode.ENGINE_REQUEST_FAILED) from None
+            raise InfrastructureError(message, code=AppErrorCode.ENGINE_REQUEST_FAILED) from None
 
     def locate(self, source: str) -> str:
         return self.source_prefix + os.path.realpath(source)

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode, AppGapCode
 from weaklink.apps.intercept.request_faults import find_affected_requests
 from weaklink.apps.intercept.steps import StepEffect
 from weaklink.apps.services.checkers.attempts import UNKNOWN_PLACEMENT, ClientPlacement
@@ -39,7 +40,7 @@ from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.history.history import History
 
@@ -231,16 +232,16 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
             undeclared = [op for op in found.failures if not op.declared]
             evidence = min(len(undeclared), analysis.count_earlier_requests(found.group.f))
             if symptom is Symptom.ERRORS_UNTIL_ROLLBACK:
-                yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
+                yield Gap(AppGapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
             elif symptom is not Symptom.NEW_ERRORS:
                 yield _explain_rejection(symptom, found, is_python=self._is_python)
             elif self._allow_late_recovery or evidence < MIN_FAILURES:
                 if len(undeclared) < len(found.failures):  # Another checker has the undeclared.
-                    gaps.append(Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY))
+                    gaps.append(Gap(AppGapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY))
             elif refusing := analysis.list_refusing_nodes():
                 yield explain_outage_after_corruption(message, refusing)
             else:
-                rule = ConsistencyRule(FindingCode.RECOVERED_PARTLY, "lasting errors", message)
+                rule = ConsistencyRule(AppFindingCode.RECOVERED_PARTLY, "lasting errors", message)
                 yield Violation(rule, message, fields={"time_ns": undeclared[0].time})
         yield from gaps
 
@@ -265,7 +266,7 @@ def _describe_change(symptom: Symptom, found: Disruption) -> str:
 
 
 def _explain_hang(symptom: str, watched: Nanos) -> Finding:
-    return FindingCode.HANG_WITHOUT_LIMIT.finding(
+    return AppFindingCode.HANG_WITHOUT_LIMIT.finding(
         f"{symptom}; the run watched for {watched // SECOND} s after the "
         "fault, but a backoff or timeout may be longer",
         remedy="To make this a violation, declare the longest acceptable time, as in "
@@ -283,7 +284,7 @@ def _describe_silence(history: History) -> str:
 
 def _explain_rejection(symptom: Symptom, found: Disruption, *, is_python: bool) -> Finding:
     """Return the finding that asks whether a lasting rejection is a normal answer."""
-    return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
+    return AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
         _describe_change(symptom, found),
         remedy=suggest_remedy(
             FindingCode.RECOVERY_NOT_OBSERVED, found.failures[-1], is_python=is_python

@@ -7,9 +7,15 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from weaklink.apps.services.operation_report import (
+    ASSERTION_FAILED,
+    INCOMPARABLE,
+    get_operation_report,
+)
 from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Thresholds
 
@@ -52,6 +58,13 @@ class ApplicationEvidenceChecker(EvidenceChecker):
             if operation.min_ok_ops is not None:
                 required[name] = operation.min_ok_ops
         return required
+
+    def _has_assertions(self, history: History) -> bool:
+        return super()._has_assertions(history) or any(
+            call.last_op.code in (ASSERTION_FAILED, INCOMPARABLE)
+            or get_operation_report(call.last_op).checks
+            for call in history.calls
+        )
 
     def _explain_never_invoked(self, name: str, succeeded: Counter[str]) -> Finding:
         dependencies = self._declared[name].dependencies

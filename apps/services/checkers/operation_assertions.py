@@ -11,44 +11,45 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
 
+from weaklink.apps.codes import AppFindingCode, AppGapCode
 from weaklink.apps.services.checkers.attempts import UNKNOWN_PLACEMENT, ClientPlacement
 from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_remedies import suggest_remedy
-from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_windows import (
+from weaklink.apps.services.checkers.unexplained_failures import (
     LIVE_TIMEOUT_SHARE,
-    FaultWindows,
-    find_node_outages,
+    measure_time_since_fault,
 )
-from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import classify_outcome
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.history.operation_report import (
+from weaklink.apps.services.operation_report import (
     ASSERTION_FAILED,
     CAPTURE_FAILED,
-    ERROR_REPLY,
     INCOMPARABLE,
-    NO_ROWS,
-    SUSPECTED_ERROR,
     UNEXPLAINED_EXCEPTION,
     get_operation_report,
 )
+from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
+from weaklink.harness.analysis.fault_windows import FaultWindows, find_node_outages
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
+from weaklink.harness.client.served import classify_outcome
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import BaseFindingCode, Finding
+from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import INFO, OK, Op
 
 _MIN_QUIET_SHARE = 0.1  # Errors seem to have stopped after this share of the time that they lasted.
 _SUMMARIES = {
-    FindingCode.OPERATION_NOT_SERVED: "had a request that was not served, without a fault",
-    FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
-    FindingCode.OPERATION_RESPONSE_UNCLASSIFIED: "got a response that the plan does not classify",
-    FindingCode.OPERATION_SHAPE_MISMATCH: "got a response that `expect` cannot compare",
-    FindingCode.OPERATION_ASSERTION_UNDECIDED: "had a false assertion after a handled error",
-    FindingCode.OPERATION_FOUND_NOTHING: "did not find what it asked for",
+    AppFindingCode.OPERATION_NOT_SERVED: "had a request that was not served, without a fault",
+    AppFindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
+    AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED: (
+        "got a response that the plan does not classify"
+    ),
+    AppFindingCode.OPERATION_SHAPE_MISMATCH: "got a response that `expect` cannot compare",
+    AppFindingCode.OPERATION_ASSERTION_UNDECIDED: "had a false assertion after a handled error",
+    AppFindingCode.OPERATION_FOUND_NOTHING: "did not find what it asked for",
 }
 
 
@@ -117,7 +118,7 @@ class OperationAssertionChecker:
         failed = [call for call in false_assertions if call.invoke.index not in excuses]
         for call in false_assertions:
             if get_operation_report(call.last_op).is_error_handled:
-                codes[call.invoke.index] = FindingCode.OPERATION_ASSERTION_UNDECIDED
+                codes[call.invoke.index] = AppFindingCode.OPERATION_ASSERTION_UNDECIDED
                 excuses.pop(call.invoke.index, None)
         errors = [call for call in errors if call.invoke.index not in excuses]
 
@@ -148,30 +149,30 @@ class OperationAssertionChecker:
             )
             if operation.expectation_count and operation.expectation_count not in checks:
                 yield Gap(
-                    GapCode.EXPECT_NOT_EVALUATED,
+                    AppGapCode.EXPECT_NOT_EVALUATED,
                     f"an `expect` of `{name}` was never evaluated",
                     "Increase --time-limit or the operation's `weight`. To check the body of a "
                     "rejection, declare its status on that request, as in `ok_on: 409`.",
                 )
 
-    def _find_problem(self, op: Op, *, has_checks: bool) -> FindingCode | None:
+    def _find_problem(self, op: Op, *, has_checks: bool) -> AppFindingCode | None:
         """Return what to report about a completion unless it is excused, or None if it is expected.
 
         `has_checks` says whether any operation of this name reached an assertion.
         """
         if op.code == ASSERTION_FAILED:
-            return FindingCode.OPERATION_ASSERTION_FAILED
+            return AppFindingCode.OPERATION_ASSERTION_FAILED
         if op.code == INCOMPARABLE:
-            return FindingCode.OPERATION_SHAPE_MISMATCH
+            return AppFindingCode.OPERATION_SHAPE_MISMATCH
         if op.declared or (op.type == OK and not op.code):
             return None
         report = get_operation_report(op)
         if op.code == UNEXPLAINED_EXCEPTION:
-            return FindingCode.OPERATION_EXCEPTION_UNEXPLAINED
+            return AppFindingCode.OPERATION_EXCEPTION_UNEXPLAINED
         if _has_unserved_request(op) or report.session_expired:
-            return FindingCode.OPERATION_NOT_SERVED
+            return AppFindingCode.OPERATION_NOT_SERVED
         if op.type == INFO or op.code in (SUSPECTED_ERROR, ERROR_REPLY):
-            return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED
+            return AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED
         operation = self._operations.get(op.f, DeclaredOperation())
         if op.code in ("busy", "constraint-violated"):
             return None
@@ -179,7 +180,7 @@ class OperationAssertionChecker:
             is_missed = has_checks or bool(operation.dependencies)
         else:
             is_missed = has_checks and (report.status in (404, 410) or op.code == NO_ROWS)
-        return FindingCode.OPERATION_FOUND_NOTHING if is_missed else None
+        return AppFindingCode.OPERATION_FOUND_NOTHING if is_missed else None
 
     def _find_damaged_calls(self, history: History) -> set[int]:
         """Return the indices of the invocations that need not be served after file corruption."""
@@ -239,7 +240,7 @@ class OperationAssertionChecker:
         )
 
     def _explain_errors(
-        self, code: FindingCode, calls: Sequence[Call], windows: FaultWindows, last_call: Call
+        self, code: AppFindingCode, calls: Sequence[Call], windows: FaultWindows, last_call: Call
     ) -> Finding:
         """Return the finding for operations that have the same name and error code."""
         op = calls[0].last_op
@@ -250,8 +251,8 @@ class OperationAssertionChecker:
         times = "once" if len(calls) == 1 else f"{len(calls):,} times, first"
         summary = _SUMMARIES[code]
         remedy = suggest_remedy(code, op, is_python=self._is_python)
-        delays = [windows.measure_time_since_fault(call.invoke.time) for call in calls]
-        follows_faults = code is FindingCode.OPERATION_NOT_SERVED and all(delays)
+        delays = [measure_time_since_fault(windows, call.invoke.time) for call in calls]
+        follows_faults = code is AppFindingCode.OPERATION_NOT_SERVED and all(delays)
         quiet_time = last_call.invoke.time - calls[-1].invoke.time
         if follows_faults and self._has_lasting_faults:
             summary = f"still failed {max(delays) / SECOND:.0f} s after the fault"
@@ -275,16 +276,18 @@ class OperationAssertionChecker:
         return code.finding(message, remedy=remedy, operation=op.f, error=op.code, count=len(calls))
 
 
-def find_unclassified_dependency(history: History, violation: FindingCode | None) -> Finding | None:
+def find_unclassified_dependency(
+    history: History, violation: BaseFindingCode | None
+) -> Finding | None:
     """Return a question to report instead of a property's violation that may depend on a guess.
 
     A suspected error is indeterminate. Weaklink's comparisons allow for both outcomes, but the
     user's own `assert` may not.
     """
     name = next((op.f for op in history.ops if op.code == SUSPECTED_ERROR), None)
-    if name is None or violation is not FindingCode.PROPERTY_FUNCTION_FAILED:
+    if name is None or violation is not AppFindingCode.PROPERTY_FUNCTION_FAILED:
         return None
-    return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
+    return AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
         f"an assertion failed, but the plan does not classify some responses to `{name}`",
         remedy="Classify them, as the check `operation-assertions` describes.",
         operation=name,
@@ -360,7 +363,7 @@ def _explain_assertions(failed: Sequence[Call]) -> Violation:
     name = first.invoke.f
     detail = str(first.last_op.error[-1])
     headline = f"an assertion in `{name}` failed: {detail}"
-    rule = ConsistencyRule(FindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
+    rule = ConsistencyRule(AppFindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
     message = f"{detail} (assertions failed in {pluralize(len(failed), 'operation')})"
     return Violation(rule, message, first, fields={"operation": name})
 

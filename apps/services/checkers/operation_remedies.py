@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.apps.codes import AppFindingCode
+from weaklink.apps.services.operation_report import get_operation_report
+from weaklink.harness.client.request_codes import NO_ROWS
+from weaklink.harness.contracts.findings import BaseFindingCode, FindingCode
 from weaklink.harness.history.op import OK, Op
-from weaklink.harness.history.operation_report import NO_ROWS, get_operation_report
 
 _SEE_LOGS = "Look for the cause in the logs of the nodes."
 
 
-def suggest_remedy(code: FindingCode, op: Op, *, is_python: bool) -> str:
+def suggest_remedy(code: BaseFindingCode, op: Op, *, is_python: bool) -> str:
     """Return how to resolve the finding with `code` about the completion `op`."""
     if remedy := get_operation_report(op).remedy:
         return remedy
@@ -23,7 +25,7 @@ def suggest_remedy(code: FindingCode, op: Op, *, is_python: bool) -> str:
     return _suggest_python(code, op) if is_python else _suggest_yaml(code, op)
 
 
-def _suggest_yaml(code: FindingCode, op: Op) -> str:
+def _suggest_yaml(code: BaseFindingCode, op: Op) -> str:
     condition = get_operation_report(op).condition
     if not condition and op.code != NO_ROWS:
         return f"{_SEE_LOGS} `weaklink run --smoke` shows the requests of `{op.f}`."
@@ -31,7 +33,7 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
     where = f"to that request of `{op.f}`"
     if code is FindingCode.RECOVERY_NOT_OBSERVED:
         return f"If this answer is normal, add {rejection} {where}. Otherwise it is a bug."
-    if code is FindingCode.OPERATION_FOUND_NOTHING:
+    if code is AppFindingCode.OPERATION_FOUND_NOTHING:
         return (
             f"If a correct system can answer this, as after a deletion, add {rejection} {where}. "
             "Otherwise it has lost data, or shows it late."
@@ -42,7 +44,7 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
     status = get_operation_report(op).status
     if 300 <= status < 400:
         remedy += f" If it is a success, add `ok_if: {{status: {status}}}`."
-    elif status and op.code != "unconfirmed" and code is not FindingCode.OPERATION_NOT_SERVED:
+    elif status and op.code != "unconfirmed" and code is not AppFindingCode.OPERATION_NOT_SERVED:
         remedy += f" If it is a success, add `ok_on: {status}`."
     if condition:
         remedy += (
@@ -51,9 +53,9 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
     return f"{remedy} If it is not expected, the system has a bug."
 
 
-def _suggest_python(code: FindingCode, op: Op) -> str:
+def _suggest_python(code: BaseFindingCode, op: Op) -> str:
     report = get_operation_report(op)
-    if code is FindingCode.OPERATION_ASSERTION_UNDECIDED:
+    if code is AppFindingCode.OPERATION_ASSERTION_UNDECIDED:
         return (
             "If the assertion must hold despite the error, the system has a bug: set "
             f"`@weaklink.operation(strict=True)` on `{op.f}` to report it. Otherwise "
@@ -79,8 +81,8 @@ def _suggest_python(code: FindingCode, op: Op) -> str:
     )
     if report.status in (401, 403, 429):
         return f"{remedy} If it is what you test, add `{test} self.accept_response(response)`."
-    if code is FindingCode.OPERATION_NOT_SERVED:
+    if code is AppFindingCode.OPERATION_NOT_SERVED:
         return f"{remedy} If it may have had one, add `{test} raise weaklink.Indeterminate()`."
-    if code is FindingCode.OPERATION_RESPONSE_UNCLASSIFIED or op.type == OK:
+    if code is AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED or op.type == OK:
         remedy += f" If the operation can succeed, add `{test} self.accept_response(response)`."
     return f"{remedy} If the system is wrong, add `assert response.status_code != {report.status}`."

@@ -8,8 +8,13 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.checkers.list_growth import has_stopped_growing
 from weaklink.apps.services.checkers.operation_assertions import find_unclassified_dependency
+from weaklink.apps.services.checkers.unexplained_failures import (
+    LIVE_TIMEOUT_SHARE,
+    measure_time_since_fault,
+)
 from weaklink.apps.services.properties.assessment import Assessment, AssessmentStatus
 from weaklink.apps.services.properties.evaluations import (
     Evaluation,
@@ -44,15 +49,11 @@ from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
     format_fault_context,
 )
-from weaklink.harness.analysis.fault_windows import (
-    DEFAULT_RECOVERY_TIME,
-    LIVE_TIMEOUT_SHARE,
-    FaultWindows,
-)
+from weaklink.harness.analysis.fault_windows import DEFAULT_RECOVERY_TIME, FaultWindows
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.store.signature import normalize_message, normalize_summary
@@ -138,7 +139,7 @@ class PropertyChecker:
         is_shape_gap = (
             isinstance(prop, QueryProperty)
             and gap
-            and gap.code == FindingCode.PROPERTY_SHAPE_MISMATCH
+            and gap.code == AppFindingCode.PROPERTY_SHAPE_MISMATCH
         )
         if gap and (not assessment.code or is_shape_gap):
             return CheckResult.unknown(gap, data)
@@ -161,7 +162,7 @@ class PropertyChecker:
     ) -> Finding | None:
         """Return a finding if the wrong answer of the `last` evaluation may not be a violation."""
         question = find_unclassified_dependency(history, assessment.code)
-        if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
+        if assessment.is_shortfall or assessment.code is AppFindingCode.PROPERTY_ITEMS_MISSING:
             question = (
                 question
                 or self._question_expiry(history, timeline, assessment)
@@ -186,7 +187,7 @@ class PropertyChecker:
         since = max([held[0], *(call.last_op.time for call in history.calls)])
         if not wrong or wrong[0] - since < _MIN_EXPIRY:
             return None
-        return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+        return AppFindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
             f"the property held after the workload, but not {(wrong[0] - since) // SECOND} s "
             f"later: {loss.message}",
             remedy="If the data expires by design, add `settle: 2s` to the plan. If it must stay, "
@@ -203,7 +204,7 @@ class PropertyChecker:
         states = log.classify(prop.for_each or prop.counted_operation, last.asked, last.returned)
         if prop.query.kind is not RequestKind.HTTP or loss.distance < len(states.acknowledged):
             return None
-        return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+        return AppFindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
             f"the query logged in with other values than the clients, and found none of their "
             f"data: {loss.message}",
             remedy="Replace the placeholders in `login` with fixed values, as in `user: ann`, or "
@@ -231,14 +232,14 @@ class PropertyChecker:
         if len(unexcused) <= allowed:
             return None
         evaluation, assessment = unexcused[0]
-        delays = [windows.measure_time_since_fault(failed.asked) for failed, _ in unexcused]
+        delays = [measure_time_since_fault(windows, failed.asked) for failed, _ in unexcused]
         remedy = assessment.remedy
         if all(delays):
             remedy += (
                 " If the system needs longer to recover from a fault, add "
                 f"`recovery_time: {max(delays) // SECOND + 2}s` to the plan."
             )
-        return FindingCode.PROPERTY_QUERY_FAILED.finding(
+        return AppFindingCode.PROPERTY_QUERY_FAILED.finding(
             f"{len(unexcused):,} of {total:,} evaluations failed without a fault, first at "
             f"{format_duration(evaluation.asked)}: {assessment.message}",
             remedy=remedy,
@@ -364,7 +365,7 @@ def _question_page(
     count = latest.missing_count or int(latest.distance)
     if not has_stopped_growing(acknowledged, count, missing, fault_times):
         return None
-    return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+    return AppFindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
         f"the list may be only one page (it stopped growing at {pluralize(page.size, 'element')}); "
         f"otherwise {latest.message}",
         remedy=page.remedy,
@@ -373,7 +374,7 @@ def _question_page(
 
 def _question_hang(prop: Property, failure: Assessment) -> Finding:
     setting = format_duration_setting(prop, "within", prop.max_delay)
-    return FindingCode.HANG_WITHOUT_LIMIT.finding(
+    return AppFindingCode.HANG_WITHOUT_LIMIT.finding(
         f"{failure.message}; the run watched for {format_duration(prop.max_delay)} without "
         "progress, but a backoff or timeout may be longer",
         remedy=f"To make this a violation, declare the longest acceptable delay, as in `{setting}` "

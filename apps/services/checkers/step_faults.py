@@ -6,12 +6,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.request_faults import BrokenConnection, find_open_broken_connections
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.history import History
 
 
@@ -34,7 +35,7 @@ class StepFaultsAppliedChecker(FaultsAppliedChecker):
 
 def _make_connection_gap(kept: BrokenConnection) -> Gap:
     return Gap(
-        GapCode.BROKEN_CONNECTION_KEPT,
+        AppGapCode.BROKEN_CONNECTION_KEPT,
         f"{kept.source} never closed its {kept.error} connection to {kept.target}",
         "It will fail again whenever a pool hands it out. Discard connections after this error.",
     )

@@ -10,8 +10,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.query_types import QueryFailure
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.findings import BaseFindingCode
 
 
 class AssessmentStatus(Enum):
@@ -60,7 +61,7 @@ class Assessment(Struct, frozen=True):
     """
 
     status: AssessmentStatus
-    code: FindingCode | None = None
+    code: BaseFindingCode | None = None
     message: str = ""
     remedy: str = ""
     failure: QueryFailure | None = None
@@ -99,19 +100,19 @@ class Assessment(Struct, frozen=True):
 HOLDS = Assessment(AssessmentStatus.HOLDS, distance=0)
 
 
-def wrong_result(code: FindingCode, message: str, **fields: Any) -> Assessment:
+def wrong_result(code: BaseFindingCode, message: str, **fields: Any) -> Assessment:
     """Return the assessment of a result that violates the property."""
     return Assessment(AssessmentStatus.WRONG, code, message, **fields)
 
 
-def undecided(code: FindingCode, message: str, remedy: str, **fields: Any) -> Assessment:
+def undecided(code: BaseFindingCode, message: str, remedy: str, **fields: Any) -> Assessment:
     """Return the assessment of a result that neither satisfies nor violates the property."""
     return Assessment(AssessmentStatus.UNDECIDED, code, message, remedy, **fields)
 
 
 def ambiguous_result(message: str, remedy: str) -> Assessment:
     """Return the assessment of a result whose meaning the plan must declare."""
-    return undecided(FindingCode.PROPERTY_AMBIGUOUS_RESULT, message, remedy)
+    return undecided(AppFindingCode.PROPERTY_AMBIGUOUS_RESULT, message, remedy)
 
 
 def pluralize_name(name: str) -> str:

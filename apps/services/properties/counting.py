@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.assessment import (
     HOLDS,
     Assessment,
@@ -23,7 +24,6 @@ from weaklink.apps.services.properties.assessment import (
 from weaklink.apps.services.properties.operations import OperationStates, select_field
 from weaklink.apps.services.properties.syntax import Occurrence, PropertyKind, QueryProperty
 from weaklink.apps.services.properties.values import equality_key, format_query_value, format_sample
-from weaklink.harness.contracts.findings import FindingCode
 
 Multiset = Counter[Hashable]
 DISTINCT_HINT = "if operations with the same value share one element, set `distinct: true`"
@@ -231,7 +231,7 @@ def assess_count(
     bounds = f"{low:,}" if low == high else f"{low:,} to {high:,}"
     initial = f" ({format_query_value(baseline)} before the workload)" if baseline else ""
     assessment = wrong_result(
-        FindingCode.PROPERTY_WRONG_COUNT,
+        AppFindingCode.PROPERTY_WRONG_COUNT,
         f"found {format_query_value(count)}{initial}, but {bounds} {prop.counted_operation} "
         "operations took effect",
         is_shortfall=added < low,
@@ -247,7 +247,7 @@ def _without_baseline(surplus: Assessment) -> Assessment:
     then explain the surplus.
     """
     return undecided(
-        FindingCode.PROPERTY_NO_BASELINE,
+        AppFindingCode.PROPERTY_NO_BASELINE,
         f"{surplus.message}, which initial data could explain",
         "Make the query succeed before the workload starts: create what it reads when the service "
         "starts, and give the service a `healthcheck` that waits for that.",
@@ -272,7 +272,7 @@ def _describe_lost(
     fraction = f"{lost.total():,} of {total:,}"
     status = "lost" if prop.kind is PropertyKind.EVENTUALLY else "missing"
     return wrong_result(
-        FindingCode.PROPERTY_ITEMS_MISSING,
+        AppFindingCode.PROPERTY_ITEMS_MISSING,
         f"{fraction} missing: {format_sample(values)}",
         related_values=values,
         label="missing",
@@ -289,7 +289,7 @@ def _describe_duplicated(prop: QueryProperty, tally: ValueTally, values: list[An
     names = pluralize_name(prop.counted_operation)
     how = "more often than sent" if tally.values_repeat and not tally.distinct else "more than once"
     return wrong_result(
-        FindingCode.PROPERTY_ITEMS_DUPLICATED,
+        AppFindingCode.PROPERTY_ITEMS_DUPLICATED,
         f"{len(values):,} found {how}: {format_sample(values)}",
         related_values=values,
         label=f"found {how}",
@@ -302,7 +302,7 @@ def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any])
     """Build the failure report for `values` that took effect despite being rejected."""
     names = pluralize_name(prop.counted_operation)
     return wrong_result(
-        FindingCode.PROPERTY_REJECTED_APPLIED,
+        AppFindingCode.PROPERTY_REJECTED_APPLIED,
         f"{len(values):,} found although rejected: {format_sample(values)}",
         related_values=values,
         label="rejected, but applied",
@@ -316,7 +316,7 @@ def _describe_invented(prop: QueryProperty, tally: ValueTally, values: list[Any]
     allowance = tally.allowance
     explained = f" (unknown outcomes explain at most {allowance:,})" if allowance else ""
     return wrong_result(
-        FindingCode.PROPERTY_ITEMS_INVENTED,
+        AppFindingCode.PROPERTY_ITEMS_INVENTED,
         f"{len(values):,} found that belong to no {name}{explained}: {format_sample(values)}",
         hint=OTHERS_HINT,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.evaluations import Evaluation
 from weaklink.apps.services.properties.functions import decode_report, to_query_property
 from weaklink.apps.services.properties.operations import OperationLog, get_fields
@@ -58,7 +59,7 @@ def find_missing_evidence(
 
 def _nothing_compared(reason: str, remedy: str) -> Finding:
     message = f"nothing was compared: {reason}"
-    return FindingCode.PROPERTY_NOTHING_COMPARED.finding(message, remedy=remedy)
+    return AppFindingCode.PROPERTY_NOTHING_COMPARED.finding(message, remedy=remedy)
 
 
 def _question_url(
@@ -95,7 +96,7 @@ def _question_reuse(prop: QueryProperty, log: OperationLog) -> Finding | None:
         is_compared = bool(sent) and sent.keys() <= set(prop.required_fields)
         if equality_key(values) in seen and not is_compared:
             field = next(iter(sent), "FIELD")
-            return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+            return AppFindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
                 f"several {prop.for_each} operations received {show_value(values)}, so one record "
                 "satisfies all their lookups",
                 remedy="If each must have its own record, compare what it sent, as with "
@@ -128,7 +129,7 @@ def _find_missing_query_evidence(
             f"`{field}`{reason}"
         )
         if len(lacking) == len(succeeded):
-            return FindingCode.PROPERTY_SHAPE_MISMATCH.finding(message, remedy=remedy)
+            return AppFindingCode.PROPERTY_SHAPE_MISMATCH.finding(message, remedy=remedy)
         return FindingCode.MISSING_FIELD.finding(message, remedy=remedy, field=field)
     if not name or compared:
         return None

@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties import absence, counting, result_shapes
 from weaklink.apps.services.properties.assessment import (
     HOLDS,
@@ -52,12 +53,11 @@ from weaklink.apps.services.properties.values import (
 )
 from weaklink.harness.base.value_types import is_number
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.contracts.findings import FindingCode
 
 _LIST_AGGREGATE = re.compile(r"(_agg|arrayagg|group_concat)\s*\(", re.IGNORECASE)
 _NOTHING = QueryAnswer()
 _NOT_FOUND = undecided(
-    FindingCode.PROPERTY_QUERY_FAILED,
+    AppFindingCode.PROPERTY_QUERY_FAILED,
     "the resource was not found",
     "Check the URL. If this response means an empty result, add `not_found_on: 404` to the query.",
 )
@@ -240,7 +240,7 @@ def _wrong_value(value: Any, expected: str) -> Assessment:
     """Build a failed assessment with the message "found <value>, not <expected>"."""
     found = format_query_value(value)
     return wrong_result(
-        FindingCode.PROPERTY_WRONG_VALUE,
+        AppFindingCode.PROPERTY_WRONG_VALUE,
         f"found {found or 'an empty string'}, not {expected}",
         related_values=[value],
         found=found,
@@ -324,9 +324,9 @@ def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
     if bool(rows) == (expect is Emptiness.NOT_EMPTY):
         return replace(HOLDS, has_shape=True)
     if not rows:
-        return wrong_result(FindingCode.PROPERTY_EMPTY, "nothing was found", is_shortfall=True)
+        return wrong_result(AppFindingCode.PROPERTY_EMPTY, "nothing was found", is_shortfall=True)
     return wrong_result(
-        FindingCode.PROPERTY_NOT_EMPTY,
+        AppFindingCode.PROPERTY_NOT_EMPTY,
         f"found {format_sample(rows)}",
         related_values=[cell for row in rows for cell in (row if isinstance(row, list) else [row])],
         distance=len(answer.value) if isinstance(answer.value, dict) else len(rows),
@@ -348,7 +348,7 @@ def _assess_count(
         count = 0 if is_empty(value) else _read_number(value)
         if count is None:
             message = f"found {format_query_value(value)}, which is not a count"
-            return wrong_result(FindingCode.PROPERTY_WRONG_COUNT, message)
+            return wrong_result(AppFindingCode.PROPERTY_WRONG_COUNT, message)
         return counting.assess_count(prop, states, count, initial)
 
     example = len(states.acknowledged) + (initial or 0)
@@ -449,7 +449,7 @@ def _assess_lookups(
     ]
 
     lost = [
-        lookup for lookup, found in problems if found.code is FindingCode.PROPERTY_ITEMS_MISSING
+        lookup for lookup, found in problems if found.code is AppFindingCode.PROPERTY_ITEMS_MISSING
     ]
     wrong = [
         (lookup, found) for lookup, found in problems if found.status is AssessmentStatus.WRONG
@@ -516,7 +516,7 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     if expect is Emptiness.NOT_EMPTY and isinstance(answer.value, list | dict):
         is_absent = is_only_nulls(answer.value)
     if assessment.status is AssessmentStatus.WRONG and is_absent:
-        return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found", is_shortfall=True)
+        return wrong_result(AppFindingCode.PROPERTY_ITEMS_MISSING, "not found", is_shortfall=True)
     return assessment
 
 
@@ -546,7 +546,7 @@ def _describe_lost_lookups(prop: QueryProperty, lost: list[QueryLookup], total: 
     keys = [[lookup.fields.get(name) for name in prop.lookup_fields] for lookup in lost]
     fraction = f"{len(lost):,} of {total:,}"
     return wrong_result(
-        FindingCode.PROPERTY_ITEMS_MISSING,
+        AppFindingCode.PROPERTY_ITEMS_MISSING,
         f"{fraction} not found: {format_sample(keys)}",
         related_values=[value for key in keys for value in key],
         label="missing",

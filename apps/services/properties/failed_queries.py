@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -11,7 +12,6 @@ from weaklink.apps.services.properties.assessment import (
 from weaklink.apps.services.properties.evaluations import QueryAnswer
 from weaklink.apps.services.properties.query_types import QueryFailure
 from weaklink.apps.services.properties.syntax import Property, PythonProperty
-from weaklink.harness.contracts.findings import FindingCode
 
 _SEE_LOGS = "Look for the cause in the service's log."
 
@@ -22,7 +22,7 @@ def assess_error(prop: Property, answer: QueryAnswer) -> Assessment | None:
         return _question_error(prop, answer.suspected_error)
     if answer.error is None:
         return None
-    code = FindingCode.PROPERTY_QUERY_FAILED
+    code = AppFindingCode.PROPERTY_QUERY_FAILED
     remedy = _suggest_remedy(prop, answer)
     if answer.failure is QueryFailure.SERVED:
         return undecided(code, answer.error, remedy)

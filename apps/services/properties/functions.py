@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.op_templates import COUNT_FIELD, RESULT_FIELD
 from weaklink.apps.services.properties import counting
 from weaklink.apps.services.properties.assessment import (
@@ -38,7 +39,6 @@ from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.value_types import is_number
 from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.contracts.findings import FindingCode
 
 # A failed assertion hides later comparisons, so it must be farther from holding than any of them.
 _ASSERTION_DISTANCE = 1e12
@@ -189,7 +189,7 @@ def _is_same_kind(left: ValueComparison, right: ValueComparison) -> bool:
 def _assess_failed_assertion(failure: FailedAssertion, passed: int) -> Assessment:
     """Assess a failed `assert`. Passing more assertions is progress, and so is a smaller error."""
     return wrong_result(
-        FindingCode.PROPERTY_FUNCTION_FAILED,
+        AppFindingCode.PROPERTY_FUNCTION_FAILED,
         failure.message,
         distance=_ASSERTION_DISTANCE / (1 + passed + 1 / (1 + abs(failure.distance))),
         related_values=failure.values,
@@ -286,4 +286,4 @@ def _assess_comparison(
 
 def _shape_error(message: str, advice: str) -> Assessment:
     remedy = f"In the property's function, {advice}."
-    return undecided(FindingCode.PROPERTY_SHAPE_MISMATCH, message, remedy)
+    return undecided(AppFindingCode.PROPERTY_SHAPE_MISMATCH, message, remedy)

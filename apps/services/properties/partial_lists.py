@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -16,7 +17,6 @@ from weaklink.apps.services.properties.assessment import (
 from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.apps.services.properties.result_shapes import show_value
 from weaklink.apps.services.properties.syntax import Emptiness, Occurrence, QueryProperty
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 
 COMMON_PAGE_SIZES = (10, 20, 25, 30, 50, 100, 200, 250, 500, 1000)
@@ -69,7 +69,7 @@ def question_partial_list(
 
 def _depends_on_further_pages(prop: QueryProperty, assessment: Assessment) -> bool:
     if assessment.status is AssessmentStatus.WRONG:
-        is_wrong_value = assessment.code is FindingCode.PROPERTY_WRONG_VALUE
+        is_wrong_value = assessment.code is AppFindingCode.PROPERTY_WRONG_VALUE
         return assessment.is_shortfall or is_wrong_value
     if assessment.status is not AssessmentStatus.HOLDS or prop.query.next_page:
         return False

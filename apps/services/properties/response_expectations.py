@@ -15,6 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.apps.services.operation_outcome import AssertionOutcome, may_be_truncated
+from weaklink.apps.services.operation_report import ASSERTION_FAILED, INCOMPARABLE
 from weaklink.apps.services.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -33,6 +34,7 @@ from weaklink.apps.services.properties.values import is_empty, parse_like
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, convert_options
+from weaklink.harness.client.request_codes import NO_ROWS
 from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
@@ -43,7 +45,6 @@ from weaklink.harness.client.request_rendering import (
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.history.op import FAIL, INFO, OK
-from weaklink.harness.history.operation_report import ASSERTION_FAILED, INCOMPARABLE, NO_ROWS
 
 _STATUS = re.compile(r"[2-5](\d\d|xx)", re.IGNORECASE)
 _BOUNDS = ("min", "max")

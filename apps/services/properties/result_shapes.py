@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.assessment import Assessment, undecided
 from weaklink.apps.services.properties.evaluations import QueryAnswer
 from weaklink.apps.services.properties.values import (
@@ -18,7 +19,6 @@ from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError, append_key, select_path
 from weaklink.harness.base.value_types import is_number
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.contracts.findings import FindingCode
 
 _MAX_SEARCH_DEPTH = 5
 _MAX_SEARCHED_KEYS = 50  # Of each object.
@@ -115,7 +115,7 @@ def shape_error(
     if not answer.path_missing:
         problem += f", but the plan expects {expected}"
     return undecided(
-        FindingCode.PROPERTY_SHAPE_MISMATCH,
+        AppFindingCode.PROPERTY_SHAPE_MISMATCH,
         problem,
         f"In that request, {advice}.",
         if_shape_known=if_shape_known,

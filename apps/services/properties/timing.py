@@ -12,6 +12,7 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.assessment import Assessment, AssessmentStatus, undecided
 from weaklink.apps.services.properties.evaluations import Evaluation, EvaluationPhase
 from weaklink.apps.services.properties.syntax import (
@@ -22,7 +23,7 @@ from weaklink.apps.services.properties.syntax import (
 )
 from weaklink.apps.services.properties.watch_periods import progress_timeout
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.findings import BaseFindingCode
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
 MAX_DELAY_FACTOR = 3  # The same for `max_delay`.
@@ -123,7 +124,7 @@ class PropertyMonitor:
             return PropertyConclusion(replace(last, message=f"{which} failed: {last.message}"))
         reason = "the run ended before the last query" if self._last else "the query never ran"
         remedy = "Run the plan again, and let it finish. If an error ended it, correct that first."
-        return PropertyConclusion(undecided(FindingCode.PROPERTY_NOT_EVALUATED, reason, remedy))
+        return PropertyConclusion(undecided(AppFindingCode.PROPERTY_NOT_EVALUATED, reason, remedy))
 
 
 class AlwaysMonitor(PropertyMonitor):
@@ -132,7 +133,7 @@ class AlwaysMonitor(PropertyMonitor):
     def __init__(self, prop: Property) -> None:
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
-        self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
+        self._problem_counts = Counter[tuple[BaseFindingCode | None, BaseFindingCode | None]]()
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
         """Process one evaluation of an `always` property's query.
@@ -318,6 +319,6 @@ class EventuallyMonitor(PropertyMonitor):
                 )
                 setting = format_duration_setting(self._property, "within", waited)
                 remedy = f"Set `{setting}` in `eventually`, or lower the plan's `rate`."
-                assessment = undecided(FindingCode.PROPERTY_STILL_CONVERGING, message, remedy)
+                assessment = undecided(AppFindingCode.PROPERTY_STILL_CONVERGING, message, remedy)
             self.conclusion = PropertyConclusion(assessment, evaluation)
         return is_progress or self.conclusion is not None

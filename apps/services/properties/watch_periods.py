@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.assessment import Assessment, AssessmentStatus
 from weaklink.apps.services.properties.syntax import (
     LIVE_SETTLE,
@@ -21,7 +22,6 @@ from weaklink.apps.services.properties.syntax import (
 )
 from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 
 # A delay that has doubled throughout a fault of 35 s ends within this time after it.
@@ -29,9 +29,9 @@ LIVE_LASTING_FAULT_WATCH = 60 * SECOND
 SIMULATED_SETTLE = 30 * SECOND
 SIMULATED_SETTLE_AFTER_FAULTS = 120 * SECOND
 _SURPLUS_CODES = (
-    FindingCode.PROPERTY_ITEMS_DUPLICATED,
-    FindingCode.PROPERTY_ITEMS_INVENTED,
-    FindingCode.PROPERTY_REJECTED_APPLIED,
+    AppFindingCode.PROPERTY_ITEMS_DUPLICATED,
+    AppFindingCode.PROPERTY_ITEMS_INVENTED,
+    AppFindingCode.PROPERTY_REJECTED_APPLIED,
 )
 
 
@@ -76,7 +76,7 @@ def may_be_late(prop: Property, assessment: Assessment) -> bool:
     reads_stub = isinstance(prop, QueryProperty) and isinstance(prop.query, StubQuery)
     is_permanent = reads_stub and result.code in _SURPLUS_CODES
     if result.status is AssessmentStatus.UNDECIDED:  # A 404 or a KeyError may mean "not yet".
-        return result.code is FindingCode.PROPERTY_QUERY_FAILED
+        return result.code is AppFindingCode.PROPERTY_QUERY_FAILED
     return result.status is AssessmentStatus.WRONG and not is_permanent
 
 

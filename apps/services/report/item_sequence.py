@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.intercept.request_faults import AffectedRequest, find_affected_requests
 from weaklink.apps.intercept.steps import STEP_TRIGGER_PREFIX, StepEffect
 from weaklink.apps.services.properties.operations import get_fields
@@ -41,7 +42,6 @@ from weaklink.harness.analysis.fault_intervals import (
 )
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import (
     format_op_error,
@@ -145,7 +145,7 @@ def _identify_item(
     result: CheckResult, calls: Sequence[Call], named_fields: Sequence[tuple[str, str]]
 ) -> _Item | None:
     """Find the operation that the first usable offending value of a result identifies."""
-    if result.has_code(FindingCode.PROPERTY_WRONG_VALUE) and not named_fields:
+    if result.has_code(AppFindingCode.PROPERTY_WRONG_VALUE) and not named_fields:
         return None  # The value is a result, such as a sum.
 
     # A column has the values of one field of one kind of operation, such as ("order", "id").
@@ -235,7 +235,7 @@ def _build_sequence(
 
     times = [finding.details.get("time_ns") for finding in result.findings]
     violated_at = next((time for time in times if isinstance(time, int)), history.end_time)
-    is_missing = result.has_code(FindingCode.PROPERTY_ITEMS_MISSING)
+    is_missing = result.has_code(AppFindingCode.PROPERTY_ITEMS_MISSING)
     faults = _select_faults(find_fault_intervals(history), shown, is_missing=is_missing)
     steps = [*shown, *(step for fault in faults for step in _describe_fault(fault))]
     steps.append(SequenceStep(violated_at, SequenceStepKind.VIOLATION, (), result.summary))

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.server_context import create_server_context
 from weaklink.apps.services.stubs.calls import (
     PortTls,
@@ -34,7 +35,7 @@ from weaklink.apps.services.stubs.calls import (
 )
 from weaklink.apps.services.stubs.connection import StubConnection
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ControlChannel
@@ -179,7 +180,7 @@ class StubServers:
                     f"Add a route to the stub {stub.name}, with the response that the application "
                     f'expects, such as `"{unmatched[0]}": {{json: {{id: 1}}}}`.'
                 )
-                yield Gap(GapCode.STUB_ROUTE_MISSING, message, remedy)
+                yield Gap(AppGapCode.STUB_ROUTE_MISSING, message, remedy)
 
             if count := self._malformed_requests[node]:
                 message = (
@@ -189,7 +190,7 @@ class StubServers:
                 if reason := self._handshake_errors.get(node):
                     message += f": the TLS handshake failed with {reason}"
                 remedy = _TLS_REMEDY if has_tls else _PLAIN_REMEDY
-                yield Gap(GapCode.STUB_REQUEST_INVALID, message, remedy)
+                yield Gap(AppGapCode.STUB_REQUEST_INVALID, message, remedy)
             elif not stub.calls:
                 placeholder = stub.name.replace("-", "_")
                 advice = f"Pass `{{{placeholder}}}` to the application as the URL of this service"
@@ -199,7 +200,7 @@ class StubServers:
                 if has_tls:
                     remedy += f" {_TLS_REMEDY}"
                 message = f"the stub {stub.name} received no calls"
-                yield Gap(GapCode.STUB_NOT_CALLED, message, remedy)
+                yield Gap(AppGapCode.STUB_NOT_CALLED, message, remedy)
 
     def _log(self, member: ClusterMember, line: str) -> None:
         """Append a line to a stub's log, and fire the triggers that match it."""

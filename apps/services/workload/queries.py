@@ -10,6 +10,7 @@ import httpx
 from msgspec.structs import replace
 
 from weaklink.apps.services.op_templates import OperationTemplate
+from weaklink.apps.services.operation_report import CAPTURE_FAILED
 from weaklink.apps.services.properties.evaluations import QueryAnswer
 from weaklink.apps.services.properties.query_types import (
     EXIT_STATUS,
@@ -40,6 +41,7 @@ from weaklink.harness.client.outcome import (
     IndeterminateError,
     describe_failure,
 )
+from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.client.request_rendering import render_text, render_value
 from weaklink.harness.client.request_validation import check_request
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
@@ -59,12 +61,6 @@ from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor
 from weaklink.harness.contracts.external_system import NodeAddresses, format_client_error
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.operation_report import (
-    CAPTURE_FAILED,
-    ERROR_REPLY,
-    NO_ROWS,
-    SUSPECTED_ERROR,
-)
 
 MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement for each query.
 _SERVED_CODES = (CAPTURE_FAILED, ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR)

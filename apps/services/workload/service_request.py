@@ -25,6 +25,7 @@ from weaklink.apps.services.operation_outcome import (
     complete_operation,
     may_be_truncated,
 )
+from weaklink.apps.services.operation_report import CAPTURE_FAILED, get_operation_report
 from weaklink.apps.services.workload.captures import CaptureProblem, capture_fields
 from weaklink.apps.services.workload.retries import (
     RETRY_INTERVAL_S,
@@ -41,6 +42,7 @@ from weaklink.harness.client.outcome import (
     DefiniteFailureError,
     IndeterminateError,
 )
+from weaklink.harness.client.request_codes import SUSPECTED_ERROR
 from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.client.request_validation import (
     RequestT,
@@ -53,11 +55,6 @@ from weaklink.harness.client.service_connection import ClassifiedResponse, Servi
 from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
-from weaklink.harness.history.operation_report import (
-    CAPTURE_FAILED,
-    SUSPECTED_ERROR,
-    get_operation_report,
-)
 
 TargetResolver = Callable[[ServiceRequest], RequestTarget]
 # Revises the outcome of a request, given its response and its placeholders.

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode, AppGapCode
 from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.effects.harm import describe_difference
 from weaklink.apps.sweep.effects.outcomes import classify_case
@@ -20,8 +21,7 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.history import History
 
 
@@ -52,12 +52,12 @@ def find_store_gaps(stores: StoreCoverage, observed: RequestObservation) -> Iter
 
 def _make_unreadable_gap(reason: str) -> Gap:
     remedy = "Make the store readable, or add it to the plan's `observe: {ignore: [...]}`."
-    return Gap(GapCode.STORE_NOT_OBSERVED, reason, remedy)
+    return Gap(AppGapCode.STORE_NOT_OBSERVED, reason, remedy)
 
 
 def _make_oversized_gap(table: str) -> Gap:
     return Gap(
-        GapCode.STORE_NOT_OBSERVED,
+        AppGapCode.STORE_NOT_OBSERVED,
         f"{table} is so large that its rows were only counted, so a wrong update would pass",
         f"Use less seed data, or add `observe: {{ignore: [{table}]}}`.",
     )
@@ -86,10 +86,10 @@ class EffectChecker:
         if case is None or case.problem:
             problem = case.problem if case else "the run ended before its case"
             remedy = "Look for the cause in the logs of the nodes, or omit the case's effect."
-            finding = FindingCode.CASE_NOT_COMPLETED.finding(problem, remedy=remedy)
+            finding = AppFindingCode.CASE_NOT_COMPLETED.finding(problem, remedy=remedy)
             return CheckResult.unknown(finding)
         if not case.is_reached:
-            finding = FindingCode.CASE_NOT_COMPLETED.finding(
+            finding = AppFindingCode.CASE_NOT_COMPLETED.finding(
                 f"a step was not reached: {case.description}",
                 remedy="If the code has changed, sweep this request again with `--request`.",
             )
@@ -113,9 +113,11 @@ class EffectChecker:
                 difference.outcome is EffectOutcome.NOT_RECOVERED
                 and self._recovery_time is not None
             ):
-                finding = FindingCode.SCENARIO_NOT_RECOVERED.finding(text, request=request)
+                finding = AppFindingCode.SCENARIO_NOT_RECOVERED.finding(text, request=request)
             else:
-                finding = FindingCode.EFFECTS_DIFFER.finding(text, request=request, outcome=outcome)
+                finding = AppFindingCode.EFFECTS_DIFFER.finding(
+                    text, request=request, outcome=outcome
+                )
             findings.append(finding)
         message = "\n".join(map(str, findings))
         summary = findings[0].message

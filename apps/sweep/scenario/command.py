@@ -23,6 +23,7 @@ from weaklink.apps.sweep.scenario.command_home import prepare_home
 from weaklink.apps.sweep.scenario.command_network import CommandNetwork
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_queue import RequestGroup, RequestQueue
+from weaklink.apps.sweep.scenario.private_files import create_socket_directory
 from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.apps.sweep.scenario.withheld_variables import describe_withheld
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
@@ -37,7 +38,6 @@ from weaklink.harness.drivers.live.hosts.child_env import (
 )
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import LocalHost
-from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20

@@ -19,11 +19,13 @@ from weaklink.apps.compose.containers.engine_address import (
     UNIX_SCHEME,
     find_engine_sockets,
 )
+from weaklink.apps.sweep.scenario.private_files import (
+    create_socket_directory,
+    enter_mount_namespace,
+)
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.libc import call_libc
-from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
 
 REFUSAL = "Weaklink does not let a scenario's command use Docker or Podman"
 EXPLANATION = (
@@ -101,7 +103,7 @@ class EngineBlocker:
 
 def _hide_engines(replacement: Path, variables: Mapping[str, str]) -> None:
     """Hide the engines that the shell or the plan knows from this thread and its children."""
-    if not unshare.enter_mount_namespace():
+    if not enter_mount_namespace():
         return
     environments = (dict(os.environ), {**os.environ, **variables})
     for path in {path for known in environments for path in find_engine_sockets(known)}:

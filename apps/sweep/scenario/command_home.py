@@ -15,9 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from weaklink.apps.sweep.scenario.private_files import enter_mount_namespace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.child_env import private_home_variables
 from weaklink.harness.drivers.live.hosts.libc import call_libc
 
@@ -122,7 +122,7 @@ def _mirror(source: Path, copy: Path, depth: int) -> None:
 
 
 def _make_read_only(directory: Path) -> None:
-    if not unshare.enter_mount_namespace():
+    if not enter_mount_namespace():
         return
     path = os.fsencode(directory)
     kept_flags = os.statvfs(path).f_flag & _LOCKED_FLAGS

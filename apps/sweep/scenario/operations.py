@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.apps.services.errors import WorkloadCodeError
 from weaklink.apps.services.op_templates import OperationTemplate
 from weaklink.apps.services.workload.assembly import ApplicationWorkload
 from weaklink.apps.services.workload.sampler import OperationSampler, SampledOperation
@@ -21,7 +22,6 @@ from weaklink.apps.services.workload.scripts import (
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_queue import RequestGroup, RequestQueue
 from weaklink.apps.sweep.scenario.reply_errors import collect_conditions
-from weaklink.harness.base.errors import WorkloadCodeError
 from weaklink.harness.client.http_session import TEMPLATE_OBSERVER
 from weaklink.harness.client.outcome import complete_from_exception
 from weaklink.harness.client.requests import HttpRequest

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.cluster.environment import ApplicationEnvironment
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.intercept.step_fault import StepNemesis
 from weaklink.apps.plan_sections import SweepSection, get_session, has_command
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
@@ -30,7 +31,6 @@ from weaklink.apps.sweep.scenario.timing import choose_periods
 from weaklink.apps.sweep.scenario.watcher import ClusterWatcher
 from weaklink.apps.sweep.session_spec import StartMode, encode_scenario_record
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.contracts.workload import copy_with
@@ -102,7 +102,7 @@ async def _run_session(
         try:
             recording = await recorder.run(monitor, rules)
         except StoreUnavailableError as error:
-            raise InfrastructureError(str(error), code=ErrorCode.STORE_UNAVAILABLE) from error
+            raise InfrastructureError(str(error), code=AppErrorCode.STORE_UNAVAILABLE) from error
         stores = await inspect_containers(cluster, recording.stores, rules, watcher.now() / SECOND)
         record(encode_scenario_record(replace(recording, stores=stores)))
         if recording.facts.scripts:

@@ -1,4 +1,4 @@
-"""The core's tables of synonyms and finding codes, which also serve apps/, have no unused entry."""
+"""The core's table of synonyms, which also serves apps/, has no unused entry."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ import re
 
 import pytest
 
-from tests.unit.harness.contracts.test_findings import SOURCES
 from weaklink.checker.lookup import list_model_names
 from weaklink.harness.base.synonyms import SYNONYMS
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
 from weaklink.harness.contracts.targets import OTHERS, PARTITION_SHAPES
 from weaklink.harness.runner.plans.plan_schema import format_plan_schema
@@ -26,10 +24,3 @@ def test_every_standard_name_exists() -> None:
         for param in command.params:
             names.update([param.name, *param.opts])
     assert {entry.standard_name for entry in SYNONYMS} - names == set()
-
-
-def test_every_code_is_used() -> None:
-    used = {
-        name for source in SOURCES.values() for name in re.findall(r"\bFindingCode\.(\w+)", source)
-    }
-    assert set(FindingCode.__members__) - used == set()

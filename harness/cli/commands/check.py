@@ -39,7 +39,7 @@ from weaklink.harness.cli.layout import (
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.checker import CheckResult, format_log_excerpts
 from weaklink.harness.contracts.findings import Finding, list_remedies
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.contracts.gaps import list_gap_codes
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formatting import (
     format_value,
@@ -97,7 +97,7 @@ def parse_check_options(
     allowed_anomalies: str = "",
     columns: str = "",
     show_linearization: bool = False,
-    accept_gaps: tuple[GapCode, ...] = (),
+    accept_gaps: tuple[str, ...] = (),
 ) -> CheckOptions:
     """Validate the flags of `weaklink check` and convert them to options.
 
@@ -173,13 +173,13 @@ def _check_partition_option(model: str, partition_by: str) -> None:
         raise UserError(f"--partition-by: expected key or none, got {partition_by!r}")
 
 
-def parse_gap_codes(texts: Sequence[str]) -> tuple[GapCode, ...]:
-    """Convert the values of `--accept-gap`. Raise UserError if one is not the code of a gap."""
-    codes = [code.value for code in GapCode]
+def parse_gap_codes(texts: Sequence[str]) -> tuple[str, ...]:
+    """Return the values of `--accept-gap`. Raise UserError if one is not the code of a gap."""
+    codes = list_gap_codes()
     for text in texts:
         if text not in codes:
             raise UserError(f"--accept-gap {text}: no such gap; {suggest_spelling(text, codes)}")
-    return tuple(map(GapCode, texts))
+    return tuple(texts)
 
 
 def _resolve_model_options(
@@ -259,7 +259,7 @@ def check_directories(
     memory_limit: str | None,
     *,
     as_json: bool,
-    accept_gaps: Sequence[GapCode] = (),
+    accept_gaps: Sequence[str] = (),
 ) -> int:
     """Check saved runs or reports of etcd's robustness tests, and return the exit code.
 
@@ -294,7 +294,7 @@ def _check_directory(
     model: str,
     time_limit: int,
     memory_limit: int,
-    accept_gaps: Sequence[GapCode],
+    accept_gaps: Sequence[str],
     as_json: bool,
     on_verdict: OnVerdict,
 ) -> int:

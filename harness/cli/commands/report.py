@@ -19,7 +19,6 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.runner.checking.recheck import (
     RecheckedRun,
     can_add_recording,
@@ -114,7 +113,7 @@ def check_saved_run(
     on_verdict: Callable[[tuple[int, dict[str, Any]]], None],
     *,
     as_json: bool,
-    accept_gaps: Sequence[GapCode] = (),
+    accept_gaps: Sequence[str] = (),
 ) -> int:
     """Check a saved run according to its plan, print the verdicts, and return the exit code.
 

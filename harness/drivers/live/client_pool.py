@@ -13,7 +13,7 @@ from functools import partial
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
+from weaklink.harness.base.errors import FatalClientError, InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.outcome import complete_from_exception
 from weaklink.harness.contracts.driver import ClientFactory, DriverConfig, InvokeCommand
@@ -511,7 +511,7 @@ class ExternalClientGateway:
         """Run an operation, and return its completion. An exception becomes a `fail` or `info`."""
         try:
             completion = await client.invoke(op)
-        except WorkloadCodeError:
+        except FatalClientError:
             raise
         except Exception as error:  # For example, an unexpected response.
             return complete_from_exception(

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterator
 
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.options import OptionError, Options
-from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import System
@@ -32,7 +31,7 @@ class DriverProvider(ABC):
         """Return the driver for one run of a plan."""
 
     @abstractmethod
-    def prepare_replay(self, causes: Collection[NoteCode]) -> None:
+    def prepare_replay(self, causes: Collection[str]) -> None:
         """Discard any cached state that would hide these causes of nondeterminism in a replay."""
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
+from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import select_driver
@@ -570,6 +571,8 @@ def _check_expected_findings(plan: Plan, check: str, names: Sequence[str]) -> It
     if any(map(is_import_path, (plan.workload.name, *plan.checkers))):
         return  # The user's checkers may have their own codes.
     known = {*map(str, FindingCode), *map(str, ErrorCode), *ANOMALY_NAMES}
+    for package in PACKAGE_CODES.values():
+        known.update(map(str, package.findings + package.errors))
     for index, name in enumerate(names):
         if name not in known:
             suggestion = find_suggestion(name, known)

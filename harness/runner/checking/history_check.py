@@ -56,7 +56,7 @@ from weaklink.harness.contracts.checker import (
     iter_check_stages,
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.import_assumptions import describe_assumptions
 from weaklink.harness.history.history import History
@@ -104,7 +104,7 @@ class CheckOptions(Struct, frozen=True):
     checker_options: dict[str, str] = {}
     columns: ColumnMapping | None = None
     show_linearization: bool = False
-    accept_gaps: tuple[GapCode, ...] = ()
+    accept_gaps: tuple[str, ...] = ()
 
 
 class HistoryReport(Struct, frozen=True, omit_defaults=True):

@@ -23,7 +23,7 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.history import History
@@ -111,7 +111,7 @@ def recheck_run(
     time_limit: Nanos | None = None,
     *,
     on_verdict: Callable[[RecheckedRun], None] | None = None,
-    accept_gaps: Sequence[GapCode] = (),
+    accept_gaps: Sequence[str] = (),
 ) -> RecheckedRun:
     """Check a saved history again, without running any user code named in its plan.
 

@@ -16,7 +16,7 @@ from weaklink.harness.pytest_plugin import WeaklinkFixture
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 
 GAP = Gap(GapCode.RECOVERY_NOT_CHECKED, "the cellar was dark", "Bring a lamp.")
-ACCEPT = ["--accept-gap", GAP.code.value]
+ACCEPT = ["--accept-gap", str(GAP.code)]
 PLAN = """
 system: toy
 nodes: 1
@@ -75,7 +75,7 @@ def test_gap_of_saved_run_can_be_accepted_later(capsys: Output) -> None:
     [gap] = json.loads(capsys.readouterr().out)["evidence"]["gaps"]
     assert (gap["code"], gap["remedy"], gap["is_accepted"]) == (GAP.code, GAP.remedy, False)
     assert main(["check", "results/latest"]) == 2
-    assert main(["check", "results/latest", "--accept-gap", "cases-not-run"]) == 2
+    assert main(["check", "results/latest", "--accept-gap", "plans-not-run"]) == 2
     assert main(["check", "results/latest", *ACCEPT]) == 0
 
 
@@ -107,17 +107,17 @@ def test_pytest_failure_has_remedy(tmp_path: Path) -> None:
         WeaklinkFixture(tmp_path)("plan.yaml")
 
 
-@pytest.mark.parametrize("declared", ["cases-not-run", "[cases-not-run]"])
+@pytest.mark.parametrize("declared", ["plans-not-run", "[plans-not-run]"])
 def test_flag_adds_to_gaps_that_plan_accepts(declared: str) -> None:
     Path("plan.yaml").write_text(f"{PLAN}accept_gaps: {declared}")
-    [plan] = load_plans(["plan.yaml"], PlanOverrides(accept_gaps=(GAP.code.value,)))
-    assert tuple(plan.accept_gaps) == (GapCode.CASES_NOT_RUN, GAP.code)
+    [plan] = load_plans(["plan.yaml"], PlanOverrides(accept_gaps=(str(GAP.code),)))
+    assert tuple(plan.accept_gaps) == (GapCode.PLANS_NOT_RUN, GAP.code)
 
 
 @pytest.mark.parametrize("command", ["run", "chaos", "fuzz", "check"])
 def test_misspelled_code_is_rejected(command: str, capsys: Output) -> None:
-    assert main([command, "plan.yaml", "--accept-gap", "case-not-run"]) == 254
-    assert "cases-not-run" in capsys.readouterr().err
+    assert main([command, "plan.yaml", "--accept-gap", "plan-not-run"]) == 254
+    assert "plans-not-run" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("command", ["chaos", "fuzz"])

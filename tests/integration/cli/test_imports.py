@@ -50,6 +50,7 @@ APPLICATION_MODULES = (
 # These declare what apps/ adds to the commands and plans, so any run may import them.
 SHARED_DECLARATIONS = {
     "apps.registrations",
+    "apps.codes",
     "apps.plan_sections",
     "apps.intercept",
     "apps.intercept.steps",

@@ -110,7 +110,7 @@ def test_node_that_stays_down_after_an_unconfirmed_removal_shows_its_log(
     system["admin_timeout"] = "2s"
     result = weaklink.run(plan)
     assert result.exit_code == 2
-    messages = {gap.code.value: gap.message for gap in result.gaps}
+    messages = {str(gap.code): gap.message for gap in result.gaps}
     assert "empty node ID" in messages["member-exit-unexplained"]
     assert "n1 is down, so it cannot be asked" in messages["membership-not-restored"]
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.services.op_templates import RESULT_FIELD
 from weaklink.apps.services.operation_outcome import combine_outcomes, complete_operation
+from weaklink.apps.services.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.apps.services.properties.python_declarations import PythonOperation
 from weaklink.apps.services.workload.sampler import extract_input
 from weaklink.apps.services.workload.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
@@ -44,7 +45,6 @@ from weaklink.harness.base.request_trace import trace_step
 from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.contracts.external_system import ClientSettings
 from weaklink.harness.history.op import OK, Op, fail
-from weaklink.harness.history.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
 START_TIMEOUT_S = 30.0  # Before the workload, `on_start` is retried for this long.
 START_RETRY_DELAY_S = 0.5

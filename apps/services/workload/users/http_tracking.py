@@ -13,6 +13,7 @@ from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.apps.services.workload.response_lists import outline_list
 from weaklink.apps.services.workload.users.assertions import HOOKS
 from weaklink.harness.base.json_path import list_members, parse_body
+from weaklink.harness.client.request_codes import SUSPECTED_ERROR
 from weaklink.harness.client.request_outcome import (
     SAFE_METHODS,
     RequestOutcome,
@@ -23,7 +24,6 @@ from weaklink.harness.client.request_outcome import (
 from weaklink.harness.client.requests import HttpRequest, ResponseCondition
 from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, OK
-from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 
 # The redirects that are not errors. After 301, a client repeats a write as a GET.
 _READ = HttpRequest(get="/", ok_on=(301, 302, 303, 304, 307, 308))

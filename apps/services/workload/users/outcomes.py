@@ -12,24 +12,21 @@ from types import ModuleType
 import httpx
 from msgspec.structs import replace
 
+from weaklink.apps.services.errors import WorkloadCodeError
 from weaklink.apps.services.operation_outcome import combine_outcomes, may_be_truncated
+from weaklink.apps.services.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.apps.services.workload.retries import find_indeterminate_attempt
 from weaklink.apps.services.workload.users.api import ApiMisuseError, Indeterminate, Rejected, User
 from weaklink.apps.services.workload.users.assertions import is_instrumented
 from weaklink.apps.services.workload.users.http_tracking import RequestLog
 from weaklink.harness.base.errors import (
-    WorkloadCodeError,
     find_user_code_location,
     stable_exception_name,
     truncate_middle,
 )
+from weaklink.harness.client.request_codes import SUSPECTED_ERROR
 from weaklink.harness.client.request_outcome import RequestOutcome
 from weaklink.harness.history.op import FAIL, INFO, OK
-from weaklink.harness.history.operation_report import (
-    ASSERTION_FAILED,
-    SUSPECTED_ERROR,
-    UNEXPLAINED_EXCEPTION,
-)
 
 # No response of the system can cause these.
 _BUG_TYPES = (NameError, ImportError, SyntaxError, ApiMisuseError, SystemExit)

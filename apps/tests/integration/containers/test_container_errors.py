@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from apps.tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_OK
 
@@ -63,7 +64,7 @@ def test_broken_service_is_named_with_the_reason(engine: EngineSession, case: st
 def test_missing_engine_is_reported(engine: EngineSession) -> None:
     write_project(engine, "image: busybox")
     error = engine.run_plan("plan.yaml", DOCKER_HOST="unix:///run/none.sock").error
-    assert error and error.code == ErrorCode.ENGINE_UNAVAILABLE
+    assert error and error.code == AppErrorCode.ENGINE_UNAVAILABLE
 
 
 @on_engines(DOCKER, PODMAN)

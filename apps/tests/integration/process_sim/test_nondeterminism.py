@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import weaklink
+from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.simulation import seccomp
 from weaklink.apps.simulation.nondeterminism import uses_hardware_randomness
-from weaklink.harness.base.run_notes import NoteCode
 
 x86_only = pytest.mark.skipif(platform.machine() != "x86_64", reason="needs an x86-64 processor")
 THREADS_SOURCE = """
@@ -47,7 +47,7 @@ def build_library(directory: Path, source: str, *flags: str, compiler: str = "cc
     return library
 
 
-def simulate(code: str, seed: int = 1) -> tuple[str, dict[NoteCode, str]]:
+def simulate(code: str, seed: int = 1) -> tuple[str, dict[str, str]]:
     """Run Python code, and return its output and the simulation's notes by code."""
     with weaklink.simulation(seed) as simulation:
         program = simulation.start([sys.executable, "-c", code], host="n1")
@@ -63,7 +63,7 @@ def call_run(library: Path) -> str:
 @pytest.mark.parametrize("body", ["idle", "nap", "compute"])
 def test_native_thread_is_named_only_if_it_works(tmp_path: Path, body: str) -> None:
     _, notes = simulate(call_run(build_library(tmp_path, THREADS_SOURCE, f"-DBODY={body}")))
-    assert ("libsample.so" in notes.get(NoteCode.NATIVE_THREADS, "")) == (body != "idle")
+    assert ("libsample.so" in notes.get(AppNoteCode.NATIVE_THREADS, "")) == (body != "idle")
 
 
 def test_python_threads_and_the_standard_library_get_no_note() -> None:
@@ -71,13 +71,13 @@ def test_python_threads_and_the_standard_library_get_no_note() -> None:
         "import hashlib, sqlite3, ssl, threading\n"
         "threading.Thread(target=lambda: print(sum(range(10**6)))).start()"
     )
-    assert not notes.keys() & {NoteCode.NATIVE_THREADS, NoteCode.HARDWARE_RANDOMNESS}
+    assert not notes.keys() & {AppNoteCode.NATIVE_THREADS, AppNoteCode.HARDWARE_RANDOMNESS}
 
 
 @x86_only
 def test_loaded_library_with_rdrand_is_named(tmp_path: Path) -> None:
     library = build_library(tmp_path, RDRAND_SOURCE, "-DBODY=_rdrand32_step(&x)")
-    assert "libsample.so" in simulate(call_run(library))[1][NoteCode.HARDWARE_RANDOMNESS]
+    assert "libsample.so" in simulate(call_run(library))[1][AppNoteCode.HARDWARE_RANDOMNESS]
 
 
 @x86_only
@@ -120,7 +120,7 @@ def test_address_randomization_is_noted_and_logged(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(seccomp, "has_fixed_addresses", lambda: False)
-    assert simulate("pass")[1][NoteCode.RANDOM_ADDRESSES] in caplog.text
+    assert simulate("pass")[1][AppNoteCode.RANDOM_ADDRESSES] in caplog.text
 
 
 def test_concurrent_simulations_have_private_directories_at_the_same_path() -> None:
@@ -129,5 +129,5 @@ def test_concurrent_simulations_have_private_directories_at_the_same_path() -> N
         program = simulation.start([sys.executable, "-c", code], host="n1")
         simulation.run(until=program)
         output, notes = simulate(code)
-    assert (program.output == output) == (NoteCode.UNSTABLE_PATHS not in notes)
+    assert (program.output == output) == (AppNoteCode.UNSTABLE_PATHS not in notes)
     assert output.startswith("[] ")

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.apps.codes import AppNoteCode
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
@@ -202,7 +203,7 @@ def test_package_is_compiled_once_and_noted(tmp_path: Path) -> None:
     imports = f"sys.path.append({str(tmp_path / 'site-packages')!r}); import library"
     result = run_without_report(make_store_plan(imports, time_limit="100ms"))
     assert list(Path("site-packages").glob("__pycache__/library.*.pyc"))
-    assert {NoteCode.PACKAGES_COMPILED, NoteCode.NO_FILESYSTEM_ISOLATION} & {
+    assert {AppNoteCode.PACKAGES_COMPILED, NoteCode.NO_FILESYSTEM_ISOLATION} & {
         note.code for note in result.notes
     }
 
@@ -238,7 +239,7 @@ def test_program_sees_the_same_paths_in_any_results_directory(
         for name in ("results", "other/results")
     )
     assert "/n1/data" in read_node_log(first)
-    is_noted = any(note.code == NoteCode.UNSTABLE_PATHS for note in first.notes)
+    is_noted = any(note.code == AppNoteCode.UNSTABLE_PATHS for note in first.notes)
     assert (read_node_log(first) == read_node_log(second)) != is_noted
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import weaklink
-from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 PROGRAMS = {
@@ -75,7 +75,7 @@ def test_programs_of_a_script_have_distinct_reproducible_randomness(tmp_path: Pa
 def test_unsupported_socket_in_a_program_of_a_script_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(InfrastructureError) as caught:
         run_script(tmp_path, "./udp && ./say 0")
-    assert caught.value.code == ErrorCode.SIMULATION_UNSUPPORTED
+    assert caught.value.code == AppErrorCode.SIMULATION_UNSUPPORTED
 
 
 def test_killing_a_script_kills_its_background_programs() -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from apps.tests.support.simulated_program import run_on_simulated_host
-from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import c_sources
 from weaklink.harness.drivers.live.native_build import ensure_built
@@ -78,7 +78,7 @@ def test_shared_condition_is_recognized_after_its_flag_has_moved(tmp_path: Path)
 def test_unrecognized_layout_is_named_before_the_program_runs(mark: str, tmp_path: Path) -> None:
     with pytest.raises(InfrastructureError, match="pthread_cond_t") as caught:
         run_python(tmp_path, "print('started')", LD_PRELOAD=build_updated_libc(tmp_path, mark))
-    assert caught.value.code == ErrorCode.SIMULATION_UNSUPPORTED
+    assert caught.value.code == AppErrorCode.SIMULATION_UNSUPPORTED
     assert (tmp_path / "log").read_text() == ""
 
 
@@ -86,7 +86,7 @@ def test_missing_private_function_of_python_is_named(tmp_path: Path) -> None:
     (tmp_path / "uuid.py").write_text("_renamed_generate_time = None")
     with pytest.raises(InfrastructureError, match=r"uuid\._generate_time_safe") as caught:
         run_python(tmp_path, "import uuid", PYTHONPATH=str(tmp_path))
-    assert caught.value.code == ErrorCode.SIMULATION_UNSUPPORTED
+    assert caught.value.code == AppErrorCode.SIMULATION_UNSUPPORTED
 
 
 def test_no_shim_reads_a_private_field_from_the_headers() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 import weaklink
 from apps.tests.support.simulated_program import run_on_simulated_host
-from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 BASH_OPEN_SOCKET = "exec 3<>/dev/tcp/127.0.0.1/9"
@@ -83,7 +83,7 @@ def test_subinterpreter_is_rejected_on_creation_not_on_import(tmp_path: Path) ->
     assert simulate_python(tmp_path, imports) == ("", [])
     with pytest.raises(InfrastructureError, match="subinterpreter") as caught:
         simulate_python(tmp_path, f"{imports}; {use}")
-    assert caught.value.code == ErrorCode.SIMULATION_UNSUPPORTED
+    assert caught.value.code == AppErrorCode.SIMULATION_UNSUPPORTED
 
 
 def test_external_addresses_are_rejected_and_noted(tmp_path: Path) -> None:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import weaklink
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.simulation import host
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 needs_cc = pytest.mark.skipif(
@@ -178,7 +178,7 @@ time.sleep(1)
 """
     with pytest.raises(InfrastructureError, match=r"process-shared .* in meet \(") as caught:
         run_python(tmp_path, TWO_PROCESSES.format(take="", give="", wait=wait))
-    assert caught.value.code == ErrorCode.SIMULATION_STALLED
+    assert caught.value.code == AppErrorCode.SIMULATION_STALLED
 
 
 def test_endless_requests_to_the_simulator_end_the_run(
@@ -190,4 +190,4 @@ def test_endless_requests_to_the_simulator_end_the_run(
         monkeypatch.setattr(host, "TURN_TIMEOUT_S", 0.1)
         with pytest.raises(InfrastructureError) as caught:
             simulation.run("1s")
-    assert caught.value.code == ErrorCode.SIMULATION_STALLED
+    assert caught.value.code == AppErrorCode.SIMULATION_STALLED

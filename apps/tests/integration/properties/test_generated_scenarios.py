@@ -314,7 +314,7 @@ MUTANTS = {
     ),
     "a lookup that finds nothing is a loss": Mutant(
         expectations._assess_lookup,
-        'wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found", is_shortfall=True)',
+        'wrong_result(AppFindingCode.PROPERTY_ITEMS_MISSING, "not found", is_shortfall=True)',
         "HOLDS",
         "loses",
     ),

@@ -10,12 +10,12 @@ import pytest
 import yaml
 
 from tests.support.suites_plugin import list_variant_params
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
@@ -74,7 +74,7 @@ def run_shop(
 @pytest.mark.parametrize("kind", list_variant_params(PROPERTIES, slow=["eventually"]))
 def test_late_duplicate_is_found_after_a_quick_retry(tmp_path: Path, kind: str) -> None:
     result = run_shop(tmp_path, "fresh-key", LOSE_RESPONSE, kind)
-    assert result.results["charged"].has_code(FindingCode.PROPERTY_ITEMS_DUPLICATED)
+    assert result.results["charged"].has_code(AppFindingCode.PROPERTY_ITEMS_DUPLICATED)
 
 
 def test_settle_of_the_plan_replaces_the_default(tmp_path: Path) -> None:
@@ -103,7 +103,7 @@ def test_sweep_watches_long_only_where_a_service_may_retry(tmp_path: Path) -> No
 
 def test_loss_is_reported_after_ten_minutes_that_plots_omit(tmp_path: Path) -> None:
     result = run_shop(tmp_path, "gives-up", REJECT, "eventually")
-    assert result.results["charged"].has_code(FindingCode.PROPERTY_ITEMS_MISSING)
+    assert result.results["charged"].has_code(AppFindingCode.PROPERTY_ITEMS_MISSING)
     assert result.directory
     history = load_run(result.directory).history
     assert history.end_time > 600 * SECOND and find_activity_end(history) < 20 * SECOND

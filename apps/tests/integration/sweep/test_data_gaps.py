@@ -10,7 +10,7 @@ import yaml
 import weaklink
 from apps.tests.support.sweep_runs import running_out_of_time
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.apps.codes import AppGapCode
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 
@@ -39,11 +39,11 @@ def sweep_without_cases(script: str, setup: str = "select 1", **keys: Any) -> we
     return result
 
 
-def list_gaps(*scripts: str, **keys: Any) -> list[GapCode]:
+def list_gaps(*scripts: str, **keys: Any) -> list[str]:
     return [gap.code for gap in sweep_without_cases(*scripts, **keys).gaps if not gap.is_accepted]
 
 
-def list_untested(*scripts: str, **keys: Any) -> list[GapCode]:
+def list_untested(*scripts: str, **keys: Any) -> list[str]:
     """Return the codes in the coverage table of a sweep that has no gap."""
     result = sweep_without_cases(*scripts, **keys)
     assert result.passed, result.summary
@@ -61,13 +61,13 @@ def list_untested(*scripts: str, **keys: Any) -> list[GapCode]:
     ],
 )
 def test_simulated_commits_need_syncs_between_them(script: str, setup: str, has_gap: bool) -> None:
-    expected = [GapCode.COMMITS_NOT_SEPARATED] if has_gap else []
+    expected = [AppGapCode.COMMITS_NOT_SEPARATED] if has_gap else []
     assert list_gaps(script, setup) == expected
 
 
 @pytest.mark.real
 def test_live_commits_have_no_step_between_them() -> None:
-    assert list_gaps(INSERT * 2, driver="live") == [GapCode.COMMITS_NOT_SEPARATED]
+    assert list_gaps(INSERT * 2, driver="live") == [AppGapCode.COMMITS_NOT_SEPARATED]
 
 
 def make_table(rows: int) -> str:
@@ -78,20 +78,20 @@ def make_table(rows: int) -> str:
 @pytest.mark.real
 @pytest.mark.nightly
 def test_table_that_is_only_counted_is_a_gap_unless_it_is_ignored() -> None:
-    assert list_gaps(INSERT, make_table(50_001)) == [GapCode.STORE_NOT_OBSERVED]
+    assert list_gaps(INSERT, make_table(50_001)) == [AppGapCode.STORE_NOT_OBSERVED]
     assert list_gaps(INSERT, make_table(50_001), observe={"ignore": ["app.u"]}) == []
 
 
 @pytest.mark.real
 @pytest.mark.nightly
 def test_values_beyond_the_recorded_rows_and_columns_are_listed() -> None:
-    assert list_untested("update u set n = n + 1", make_table(201)) == [GapCode.EFFECTS_MASKED]
+    assert list_untested("update u set n = n + 1", make_table(201)) == [AppGapCode.EFFECTS_MASKED]
     wide = f"create table if not exists u ({', '.join(f'c{column}' for column in range(101))})"
-    assert list_untested("insert into u (c100) values (1)", wide) == [GapCode.EFFECTS_MASKED]
+    assert list_untested("insert into u (c100) values (1)", wide) == [AppGapCode.EFFECTS_MASKED]
 
 
 def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
-    assert list_gaps("select 1", checkers=["availability"])[0] is GapCode.NO_OBSERVED_EFFECTS
+    assert list_gaps("select 1", checkers=["availability"])[0] == AppGapCode.NO_OBSERVED_EFFECTS
     operations = {"write": {"post": "/", "expect": "ok"}}
     assert list_gaps("select 1", workload={"operations": operations}) == []
 
@@ -101,7 +101,7 @@ def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
 def test_worker_without_a_step_is_listed_unless_it_is_ignored() -> None:
     cron = {"command": [sys.executable, "-c", "import time; time.sleep(9999)"]}
     system = {"services": {"app": {"command": [*APP, "select 1", INSERT]}, "cron": cron}}
-    assert list_untested("", system=system) == [GapCode.SERVICE_NOT_SWEPT]
+    assert list_untested("", system=system) == [AppGapCode.SERVICE_NOT_SWEPT]
     assert list_untested("", system=system, observe={"ignore": ["cron.*"]}) == []
 
 
@@ -125,7 +125,7 @@ def test_redis_keys_that_last_and_change_must_be_named(
     commands: str, observe: dict[str, Any], is_listed: bool
 ) -> None:
     untested = list_untested("", system=make_counter(commands), observe=observe)
-    assert (GapCode.STORE_NOT_OBSERVED in untested) == is_listed
+    assert (AppGapCode.STORE_NOT_OBSERVED in untested) == is_listed
 
 
 def test_read_that_finds_nothing_gets_a_reset() -> None:

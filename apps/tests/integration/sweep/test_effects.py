@@ -12,6 +12,7 @@ import yaml
 import weaklink
 from apps.tests.support.sweep_runs import list_outcomes
 from tests.support.suites_plugin import NIGHT_ONLY
+from weaklink.apps.codes import AppGapCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
@@ -122,7 +123,7 @@ def test_scenario_that_works_only_once_is_swept_without_a_test_of_recovery(tmp_p
 def test_request_without_observed_effects_does_not_pass(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "stranded", observe=EVERYTHING)
     assert result.exit_code == EXIT_UNKNOWN
-    assert [gap.code for gap in result.gaps] == [GapCode.NO_OBSERVED_EFFECTS]
+    assert [gap.code for gap in result.gaps] == [AppGapCode.NO_OBSERVED_EFFECTS]
 
 
 @pytest.mark.parametrize(("status", "message"), [(0, "sent no HTTP request"), (3, "status 3")])

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.suites_plugin import list_variant_params
+from weaklink.apps.codes import AppFindingCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.runner.building import build
@@ -96,7 +97,7 @@ def test_program_that_resumes_late_passes(tmp_path: Path, effect: str, mode: str
 def test_hang_fails_beyond_ten_minutes_or_a_limit(tmp_path: Path, mode: str, limit: str) -> None:
     result = run_shop(tmp_path, mode, make_step_fault("silence"), limit)
     assert result.exit_code == EXIT_FAILED
-    assert result.results["charged"].has_code(FindingCode.PROPERTY_ITEMS_MISSING)
+    assert result.results["charged"].has_code(AppFindingCode.PROPERTY_ITEMS_MISSING)
     assert ("10 s" if limit else "600 s") in result.results["charged"].data["warning"]
     assert result.results["availability"].has_code(FindingCode.SERVICE_STOPPED)
 
@@ -152,7 +153,7 @@ def test_live_hang_without_a_limit_is_unknown(tmp_path: Path) -> None:
     assert result.exit_code == EXIT_UNKNOWN
     for name in ("charged", "availability"):
         assert [finding.code for finding in result.results[name].findings] == [
-            FindingCode.HANG_WITHOUT_LIMIT
+            AppFindingCode.HANG_WITHOUT_LIMIT
         ]
 
 

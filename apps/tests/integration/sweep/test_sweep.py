@@ -15,12 +15,13 @@ import yaml
 from msgspec.structs import replace
 
 import weaklink
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.sweep import request_cases, sweep_cases
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.executors.execution import ExecutorConfig
@@ -318,7 +319,7 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
         result.cases
     )
     assert capfd.readouterr() == ("", "")
-    incomplete = replace(result, gaps=[Gap(GapCode.CASES_NOT_RUN, "", "")])
+    incomplete = replace(result, gaps=[Gap(AppGapCode.CASES_NOT_RUN, "", "")])
     assert incomplete.exit_code == EXIT_UNKNOWN and not incomplete
     failure = result.cases[0]._replace(status="failed")
     assert replace(incomplete, cases=[failure]).exit_code == EXIT_FAILED

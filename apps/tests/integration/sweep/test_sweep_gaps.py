@@ -16,19 +16,19 @@ import yaml
 import weaklink
 from apps.tests.support.sweep_runs import running_out_of_time
 from tests.support.suites_plugin import NIGHT_ONLY
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.sweep.scheduler import CaseScheduler
 from weaklink.apps.sweep.sweep_cases import SweepCase, list_cases
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 
 LEDGER = [sys.executable, str(Path(__file__).with_name("ledger.py"))]
 UNDECLARED_PORT = "tcp://127.0.0.1:7100"
-BYPASSED = GapCode.TRAFFIC_NOT_INTERCEPTED
-AMBIGUOUS = GapCode.REQUESTS_NOT_DISTINGUISHED
+BYPASSED = AppGapCode.TRAFFIC_NOT_INTERCEPTED
+AMBIGUOUS = AppGapCode.REQUESTS_NOT_DISTINGUISHED
 
 
 @pytest.fixture(autouse=True)
@@ -61,7 +61,7 @@ def write_plan(transport: str, target: str = "{ledger}", **api: Any) -> None:
     Path("plan.yaml").write_text(yaml.safe_dump(plan, sort_keys=False))
 
 
-def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[GapCode]:
+def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[str]:
     accept = "accept_gaps=[cases-not-run, no-fault-injected, no-observed-effects]"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(CaseScheduler, "add", lambda *_: None)  # No case runs.
@@ -131,7 +131,7 @@ def test_request_to_a_host_service_is_a_gap() -> None:
 def test_traffic_cannot_be_observed_without_namespaces() -> None:
     write_plan("one-shot")
     gaps = list_gaps_of_recording("driver=live", "driver_options.network_backend=proxy")
-    assert gaps == [GapCode.TRAFFIC_NOT_OBSERVED]
+    assert gaps == [AppGapCode.TRAFFIC_NOT_OBSERVED]
 
 
 @pytest.mark.real
@@ -155,14 +155,14 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
     assert attempts == ["not reached"]
     (saved,) = json.loads(Path("results/sweeps/plan/sweep.json").read_text())["results"].values()
     assert len(saved["missed_attempts"]) == 2
-    assert GapCode.WRITE_NOT_REACHED in {gap.code for gap in result.gaps}
+    assert AppGapCode.WRITE_NOT_REACHED in {gap.code for gap in result.gaps}
 
 
 @pytest.mark.real
 @pytest.mark.nightly
 def test_race_needs_a_second_client() -> None:
     write_plan("one-shot")
-    assert list_gaps_of_recording(depth=2) == [GapCode.RACE_WITH_ONE_CLIENT]
+    assert list_gaps_of_recording(depth=2) == [AppGapCode.RACE_WITH_ONE_CLIENT]
     assert list_gaps_of_recording("concurrency=2", depth=2) == []
 
 

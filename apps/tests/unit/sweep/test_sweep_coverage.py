@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from apps.tests.support.sweep_findings import REQUEST, make_case
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.apps.sweep.coverage import CoverageTable
 from weaklink.apps.sweep.effects.records import ChangeKind, RowChange, TableChange, TableKey
@@ -36,7 +37,6 @@ from weaklink.apps.sweep.session_spec import (
     StoreCoverage,
 )
 from weaklink.apps.sweep.sweep_cases import SweepStatus
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.nemesis import CLIENTS
@@ -58,7 +58,7 @@ PASSED = CaseResult("", SweepStatus.PASSED)
 @cache
 def make_run(exit_code: int = EXIT_OK) -> RunResult:
     plan = load_plan({"system": "raft", "workload": "register"})
-    error = ErrorInfo(ErrorCode.STORE_UNAVAILABLE, "api exited", {"log_tail": "no such module"})
+    error = ErrorInfo(AppErrorCode.STORE_UNAVAILABLE, "api exited", {"log_tail": "no such module"})
     return replace(error_result(plan, datetime.now(UTC), None, "", error), exit_code=exit_code)
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from apps.tests.support.fakes.intercepted_connection import FakeConnection
 from tests.support.seeds import Seeds
+from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepFault, StepKind
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.apps.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage, find_sweep_gaps
@@ -23,13 +24,13 @@ NO_TRAFFIC = UndecodedTraffic(is_complete=True)
 Conversation = Sequence[tuple[bytes, bytes]]  # The requests and replies of one connection.
 
 
-def list_codes(**changes: Any) -> list[GapCode]:
+def list_codes(**changes: Any) -> list[str]:
     fields = {"recording": ObservedActivity((), NO_TRAFFIC), "cases": [PASSED], **changes}
     return [gap.code for gap in find_sweep_gaps(SweepCoverage(client_count=2, **fields), ())]
 
 
 def test_shard_without_cases_passes_only_if_another_shard_has_some() -> None:
-    assert list_codes(cases=[]) == [GapCode.NO_FAULT_INJECTED]
+    assert list_codes(cases=[]) == [AppGapCode.NO_FAULT_INJECTED]
     assert list_codes(cases=[], has_other_shards=True) == []
 
 
@@ -65,7 +66,7 @@ def test_missed_write_is_a_gap_if_clients_cause_it_in_every_run(
         idle=ObservedActivity(events if is_idle else ()),
         cases=[PASSED, CaseCoverage(CASE, SweepStatus.NOT_REACHED, missed_attempts=steps)],
     )
-    assert codes == ([GapCode.WRITE_NOT_REACHED] if is_gap else [])
+    assert codes == ([AppGapCode.WRITE_NOT_REACHED] if is_gap else [])
 
 
 def observe(conversations: Sequence[Conversation]) -> ObservedActivity:
@@ -99,7 +100,7 @@ def test_encrypted_upgraded_and_unanswered_requests_are_gaps(
     conversation: Conversation, is_gap: bool
 ) -> None:
     codes = list_codes(recording=observe([conversation]))
-    assert codes == ([GapCode.REQUESTS_NOT_DISTINGUISHED] if is_gap else [])
+    assert codes == ([AppGapCode.REQUESTS_NOT_DISTINGUISHED] if is_gap else [])
 
 
 @pytest.mark.slow

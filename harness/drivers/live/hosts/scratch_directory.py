@@ -9,8 +9,6 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-# The path of a socket is limited to 103 bytes on macOS, and Chromium adds 46 to its TMPDIR.
-_MAX_SOCKET_PARENT_LENGTH = 35
 CLEANUP_HOOK = "_cleanup.sh"
 # Waits for the end of its input, which comes when the owner dies. The owner's other processes are
 # being killed at that time and may still write, so it pauses first and retries.
@@ -68,14 +66,6 @@ class ScratchDirectory:
         remove_tree(self.path)
         with self._cleaner:
             self._cleaner.kill()
-
-
-def create_socket_directory() -> ScratchDirectory:
-    """Create a directory whose path is short enough for Unix sockets, even in a subdirectory."""
-    parent = tempfile.gettempdir()
-    if len(os.fsencode(parent)) > _MAX_SOCKET_PARENT_LENGTH:
-        parent = "/tmp"
-    return ScratchDirectory(parent=parent)
 
 
 def remove_tree(directory: Path) -> None:

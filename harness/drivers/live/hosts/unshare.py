@@ -101,22 +101,6 @@ def isolate_ipc(directory: Path) -> None:
             call_libc("mount", b"tmpfs", b"/dev/shm", b"tmpfs", 0, b"mode=1777")
 
 
-def enter_mount_namespace() -> bool:
-    """Make the future mounts of this thread and its children private, if that is permitted.
-
-    Returns:
-        Whether it succeeded. The thread cannot undo it.
-    """
-    if not has_admin_capability():
-        return False
-    try:
-        call_libc("unshare", CLONE_NEWNS)
-        call_libc("mount", None, b"/", None, MS_REC_SLAVE, None)
-    except OSError:
-        return False
-    return True
-
-
 def has_private_mounts() -> bool:
     """Return whether `isolate_ipc` has succeeded, so that this thread's mounts are private."""
     try:

@@ -5,11 +5,17 @@ from __future__ import annotations
 import ast
 import re
 
+import msgspec
 import pytest
 
 from tests.support.paths import ROOT, list_source_files
-from weaklink.harness.contracts.findings import DEFAULT_REMEDIES, Finding, FindingCode
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.contracts.findings import (
+    DEFAULT_REMEDIES,
+    BaseFindingCode,
+    Finding,
+    FindingCode,
+)
+from weaklink.harness.contracts.gaps import Gap, GapCode
 
 SOURCES = {path.relative_to(ROOT): path.read_text() for path in list_source_files()}
 
@@ -36,12 +42,15 @@ def test_built_in_results_that_are_not_valid_have_findings() -> None:
     assert offenders == {}
 
 
-def test_reference_lists_each_code_with_its_identifying_fields() -> None:
-    page = (ROOT / "docs/reference/codes.md").read_text()
+def check_findings_are_documented(codes: type[BaseFindingCode], page: str) -> None:
     section = page.partition("\n## Verdict codes\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `([a-z-]+)` \|([^|]*)\| \S", section, re.MULTILINE)
     documented = [(code, tuple(re.findall(r"`(\w+)`", fields))) for code, fields in rows]
-    assert documented == [(code.value, code.identifying_fields) for code in FindingCode]
+    assert documented == [(code.value, code.identifying_fields) for code in codes]
+
+
+def test_reference_lists_each_code_with_its_identifying_fields() -> None:
+    check_findings_are_documented(FindingCode, (ROOT / "docs/reference/codes.md").read_text())
 
 
 def find_unknowns_without_remedy(source: str) -> list[int]:
@@ -52,8 +61,8 @@ def find_unknowns_without_remedy(source: str) -> list[int]:
         if isinstance(function, ast.FunctionDef)
         for call in ast.walk(function)
         if isinstance(call, ast.Call) and getattr(call.func, "attr", "") == "finding"
-        if (code := re.fullmatch(r"FindingCode\.(\w+)\.finding", ast.unparse(call.func)))
-        if FindingCode[code[1]] not in {*DEFAULT_REMEDIES, FindingCode.CUSTOM}
+        if (code := re.fullmatch(r"\w*FindingCode\.(\w+)\.finding", ast.unparse(call.func)))
+        if FindingCode.__members__.get(code[1]) not in {*DEFAULT_REMEDIES, FindingCode.CUSTOM}
         if not any(keyword.arg == "remedy" for keyword in call.keywords)
         if not re.search(r"\.invalid\(|INVALID|Violation\(|LogExcerpt\(", ast.unparse(function))
     ]
@@ -84,3 +93,10 @@ def test_finding_separates_identifying_fields_from_details() -> None:
 def test_identifying_fields_must_be_scalars() -> None:
     with pytest.raises(TypeError, match="nodes"):
         Finding("silent", "text", {"nodes": ["n1"]})  # type: ignore[dict-item]
+
+
+def test_saved_gap_may_have_the_code_of_an_absent_package_but_no_other_text() -> None:
+    fields = {"message": "", "remedy": ""}
+    assert msgspec.convert({"code": "other-gap", **fields}, Gap).code == "other-gap"
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.convert({"code": "<script>", **fields}, Gap)

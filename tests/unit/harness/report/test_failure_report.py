@@ -206,7 +206,7 @@ def error_kwargs(code: ErrorCode, **fields: Any) -> dict[str, ErrorInfo]:
             {"notes": [UNCONFIRMED_NOTE]},
             "harness",
         ),
-        ("no job is lost", invalid_result(FindingCode.PROPERTY_ITEMS_MISSING), {}, "system"),
+        ("no job is lost", invalid_result(FindingCode.ELEMENT_LOST), {}, "system"),
         ("node-crashes", invalid_result(ErrorCode.NODE_CRASHED, log_tail="panic"), {}, "system"),
         (
             "node-crashes",

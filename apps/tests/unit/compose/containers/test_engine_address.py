@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.compose.containers.engine_address import EngineAddress, find_engine_address
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 
@@ -41,7 +41,7 @@ def test_other_machine_must_be_named(url: str, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setenv("WEAKLINK_REMOTE_ENGINE", "tcp://staging:2375")
     with pytest.raises(InfrastructureError, match="another machine") as raised:
         find_engine_address()
-    assert raised.value.code == ErrorCode.ENGINE_UNAVAILABLE
+    assert raised.value.code == AppErrorCode.ENGINE_UNAVAILABLE
     monkeypatch.setenv("WEAKLINK_REMOTE_ENGINE", url)
     assert find_engine_address().url == url
 

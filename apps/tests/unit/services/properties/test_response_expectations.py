@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from apps.tests.unit.services.workload.test_service_request import http, run_op
+from weaklink.apps.services.operation_report import get_operation_report
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.harness.runner.building.build import load_built_plan
 
 FALSE = "assertion-failed"

@@ -7,11 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.report.item_sequence import follow_affected_item
 from weaklink.apps.services.report.sequence_format import ItemSequence
 from weaklink.apps.services.stubs.calls import StubCall, encode_stub_call
 from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.findings import BaseFindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke, ok
 from weaklink.harness.store.node_logs import LogLine
@@ -22,7 +23,9 @@ TASK = "0c9d3f52-7a11-4b7e-9d0a-5e2f6c1b8a7d"
 
 
 def follow(
-    value: Any, *lines: tuple[int, str], code: FindingCode = FindingCode.PROPERTY_ITEMS_DUPLICATED
+    value: Any,
+    *lines: tuple[int, str],
+    code: BaseFindingCode = AppFindingCode.PROPERTY_ITEMS_DUPLICATED,
 ) -> ItemSequence | None:
     """Follow `value` in a run in which each order is charged, and most have the quantity 7."""
     ops = []
@@ -58,7 +61,7 @@ def test_item_is_found_by_the_field_that_a_python_property_compared() -> None:
         invocation = invoke("order", fields, process=0)
         ops += [invocation, ok(invocation, fields)]
     history = History([replace(op, index=index, time=index) for index, op in enumerate(ops)])
-    finding = FindingCode.PROPERTY_ITEMS_MISSING.finding("lost", time_ns=END)
+    finding = AppFindingCode.PROPERTY_ITEMS_MISSING.finding("lost", time_ns=END)
     data = {"offending_values": [1], "offending_field": ["order", "ref"]}
     sequence = follow_affected_item(CheckResult.invalid(finding, data), history, [])
     assert select_texts(sequence, "invocation") == ['order {"id": 30, "ref": 1}']
@@ -103,4 +106,4 @@ def test_task_of_the_order_is_followed() -> None:
 
 
 def test_wrong_sum_identifies_no_order() -> None:
-    assert follow(7, code=FindingCode.PROPERTY_WRONG_VALUE) is None
+    assert follow(7, code=AppFindingCode.PROPERTY_WRONG_VALUE) is None

@@ -16,6 +16,7 @@ import yaml
 
 from tests.support.builders.programs import option_errors
 from weaklink.apps.services.op_templates import parse_custom_operations
+from weaklink.apps.services.operation_report import get_operation_report
 from weaklink.apps.services.properties.query_types import QueryResult
 from weaklink.apps.services.workload.login import SessionKeeper
 from weaklink.apps.services.workload.operations import ServiceClient
@@ -32,7 +33,6 @@ from weaklink.harness.client.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.harness.client.sql_session import SqlColumn, SqlStatementError
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.systems.services.commands import capture_command
 
 Responses = bytes | Mapping[str, bytes]  # One response, or one for each HTTP path.

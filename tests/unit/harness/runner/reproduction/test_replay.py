@@ -85,11 +85,11 @@ def test_same_failure_with_another_history_names_the_likely_causes(
 
     monkeypatch.setattr(run, "build_test", build_with_new_seed)
     monkeypatch.setattr(failure_replay, "build_test", build_with_new_seed)
-    notes = [RunNote(NoteCode.NATIVE_THREADS, ""), RunNote(NoteCode.NO_MAJORITY, "")]
+    notes = [RunNote(NoteCode.HASH_SEED_NOT_FIXED, ""), RunNote(NoteCode.NO_MAJORITY, "")]
     monkeypatch.setattr(run_summary, "_collect_notes", lambda *_: notes)
     replay = run_raft().replay
     assert replay and replay.status is ReplayStatus.SAME_FAILURE and replay.first_difference
-    assert replay.likely_causes == (NoteCode.NATIVE_THREADS,)
+    assert replay.likely_causes == (NoteCode.HASH_SEED_NOT_FIXED,)
 
 
 def test_replay_that_runs_out_of_time_keeps_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
+from weaklink.apps.services.errors import WorkloadCodeError
 from weaklink.apps.services.properties.assessment import Assessment, AssessmentStatus
 from weaklink.apps.services.properties.evaluations import Evaluation, EvaluationPhase
 from weaklink.apps.services.properties.functions import EvaluationContext, assess_function
@@ -31,7 +32,6 @@ from weaklink.apps.services.workload.users.property_run import (
 )
 from weaklink.apps.services.workload.users.session import ServiceUrls
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorkloadCodeError
 from weaklink.harness.history.op import invoke
 
 PROPERTY = PythonProperty("stored", "shop:stored")

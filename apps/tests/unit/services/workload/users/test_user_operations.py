@@ -17,15 +17,16 @@ import httpx
 import pytest
 from msgspec.structs import replace
 
+from weaklink.apps.services.errors import WorkloadCodeError
+from weaklink.apps.services.operation_report import get_operation_report
 from weaklink.apps.services.workload.users import client, loader, session
 from weaklink.apps.services.workload.users.session import ServiceUrls
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.history.operation_report import get_operation_report
 
 URLS = ServiceUrls("api1", "http://api", {"api1": "http://api"}, {"api": ["api1"]})
 MODULE = """\

@@ -6,15 +6,11 @@ from msgspec import Struct, ValidationError, convert
 
 from weaklink.harness.history.op import Op
 
-# The error code of a success that looks like an error. Only the plan can say which it is.
-SUSPECTED_ERROR = "suspected-error"
 INCOMPARABLE = "incomparable"  # The error code of a response that `expect` cannot compare.
 ASSERTION_FAILED = "assertion-failed"  # The error code of an operation whose `assert` failed.
 # The error code of an operation that raised an exception although none of its requests failed.
 UNEXPLAINED_EXCEPTION = "unexplained-exception"
-NO_ROWS = "no-rows"  # The error code of a statement that changed or found nothing.
 CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
-ERROR_REPLY = "error-reply"  # The error code of a Redis error that does not describe the server.
 
 
 class OperationReport(Struct, frozen=True, omit_defaults=True):
