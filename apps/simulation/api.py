@@ -18,16 +18,9 @@ from typing import Any
 from weaklink.apps.codes import AppErrorCode
 from weaklink.apps.simulation.host import GuestProcess, guest_environment
 from weaklink.apps.simulation.network import EPHEMERAL_PORTS, STREAM
-from weaklink.apps.simulation.options import DEFAULT_START_TIME
+from weaklink.apps.simulation.options import DEFAULT_START_TIME, parse_timestamp
 from weaklink.apps.simulation.simulator import ProcessSimulator
-from weaklink.harness.base.durations import (
-    MS,
-    SECOND,
-    Nanos,
-    format_duration,
-    parse_duration,
-    parse_timestamp,
-)
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.log import LOGGER, log_command

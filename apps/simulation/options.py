@@ -3,17 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from typing import Annotated
 
 from msgspec import Meta
 
-from weaklink.harness.base.durations import MS, SECOND, US, Nanos, parse_timestamp
+from weaklink.harness.base.durations import MS, SECOND, US, Nanos
 from weaklink.harness.base.options import Duration, Options, ScalarType
 from weaklink.harness.contracts.driver import ClockDrift
 
 DEFAULT_START_TIME = 1_800_000_000 * SECOND  # 2027-01-15 08:00 UTC
 MAX_DEPTH = 3  # The scheduler's `DELAY_BY_LEVEL` has one delay for each level.
+# The shim (libc_shim.c) would confuse earlier times with readings of a monotonic clock.
+_SUPPORTED_YEARS = range(2002, 2200)
+
+
+def parse_timestamp(timestamp: str | date) -> Nanos:
+    """Parse an ISO 8601 date or time into nanoseconds since the Unix epoch.
+
+    Fractions of a second are dropped. The default time zone is UTC.
+
+    Raises:
+        ValueError: If `timestamp` is not a date, or its year is not supported.
+
+    >>> parse_timestamp("2030-01-01"), parse_timestamp("2030-01-01 01:00:01+01:00")
+    (1893456000000000000, 1893456001000000000)
+    """
+    try:
+        parsed = datetime.fromisoformat(str(timestamp))
+    except ValueError:
+        raise ValueError(
+            f"not a date: {timestamp!r} (expected the form 2030-01-31 or 2030-01-31 23:59:50)"
+        ) from None
+    if parsed.year not in _SUPPORTED_YEARS:
+        raise ValueError(
+            f"expected a year from {_SUPPORTED_YEARS[0]} to {_SUPPORTED_YEARS[-1]}, "
+            f"got {parsed.year}"
+        )
+    return int(parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp()) * SECOND
 
 
 def _format_timestamp(nanos: Nanos) -> str:

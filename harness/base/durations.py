@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, date, datetime
 
 from weaklink.harness.base.errors import UserError
 
@@ -17,8 +16,6 @@ HOUR: Nanos = 3600 * SECOND  # The initial value of node clocks if faults can se
 
 _NANOS_PER_UNIT = {"ns": 1, "us": US, "ms": MS, "s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
 _MAX_DURATION = 2**62  # 146 years, so that the sum of two times fits in 64 bits.
-# The shim (libc_shim.c) would confuse earlier times with readings of a monotonic clock.
-_SUPPORTED_YEARS = range(2002, 2200)
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)\s*(ns|us|ms|s|m|h)")
 
 
@@ -65,31 +62,6 @@ def parse_duration_flag(text: str) -> Nanos:
     (10000000000, 500000000, 10000000000)
     """
     return parse_duration(float(text) if text.replace(".", "", 1).isdecimal() else text)
-
-
-def parse_timestamp(timestamp: str | date) -> Nanos:
-    """Parse an ISO 8601 date or time into nanoseconds since the Unix epoch.
-
-    Fractions of a second are dropped. The default time zone is UTC.
-
-    Raises:
-        ValueError: If `timestamp` is not a date, or its year is not supported.
-
-    >>> parse_timestamp("2030-01-01"), parse_timestamp("2030-01-01 01:00:01+01:00")
-    (1893456000000000000, 1893456001000000000)
-    """
-    try:
-        parsed = datetime.fromisoformat(str(timestamp))
-    except ValueError:
-        raise ValueError(
-            f"not a date: {timestamp!r} (expected the form 2030-01-31 or 2030-01-31 23:59:50)"
-        ) from None
-    if parsed.year not in _SUPPORTED_YEARS:
-        raise ValueError(
-            f"expected a year from {_SUPPORTED_YEARS[0]} to {_SUPPORTED_YEARS[-1]}, "
-            f"got {parsed.year}"
-        )
-    return int(parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp()) * SECOND
 
 
 def serialize_duration(nanos: Nanos) -> str:

@@ -24,7 +24,6 @@ PROPERTY_F = "property"  # The `f` of events that record the result of a propert
 # The `f` of events read from nodes' files.
 LOGGED_F = "logged"
 ASSERTION_F = "assertion"
-DECLARATIONS_F = "declarations"  # The `f` of the event that lists Python operations and properties.
 STUB_CALL_F = "stub-call"  # The `f` of events that record a request to a stub service.
 TRACE_F = "trace"  # The `f` of a smoke run's events whose value is a line of the trace.
 SMOKE_RESULT_F = "smoke-result"  # Its value is a property's name, verdict, message and remedy.
@@ -191,7 +190,6 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - `MEMBERS_F`: the fields of a `MembershipChange`.
     - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
     - `PROPERTY_F`: an evaluation of a property, in the format of apps/docs/reference/properties.md.
-    - `DECLARATIONS_F`: see apps/services/properties/python_declarations.py.
     - `STUB_CALL_F`: a request to a stub service; see apps/services/stubs/calls.py.
     - `EVENT_LIMIT_F`: the number of events that the simulator has handled. Generators see it.
     - "logged" and "assertion": see harness/runner/monitoring/log_monitor.py.

@@ -13,7 +13,9 @@ from weaklink.apps.services.op_templates import ALL_FIELDS
 from weaklink.apps.services.properties.syntax import PythonProperty
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import DECLARATIONS_F, Op, observation
+from weaklink.harness.history.op import Op, observation
+
+DECLARATIONS_F = "declarations"  # The `f` of the event that lists Python operations and properties.
 
 
 class PythonOperation(Struct, frozen=True):
