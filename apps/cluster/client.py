@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.apps.intercept.steps import DISK, RENAMED_EFFECTS, StepEffect, StepFault
+from weaklink.apps.intercept.steps import DISK, StepEffect, StepFault
 from weaklink.apps.requirements import require_apps_extra
 from weaklink.apps.services.stubs.calls import StubCalls
 from weaklink.harness.base.error_codes import ErrorCode
@@ -78,8 +78,6 @@ class ServiceCluster(Cluster):
         if unknown := sorted(options.keys() - HTTP_FAULT_OPTIONS):
             hint = suggest_spelling(unknown[0], HTTP_FAULT_OPTIONS)
             raise FaultError(f"{description}: unknown option {unknown[0]!r}; {hint}")
-        if renamed := RENAMED_EFFECTS.get(str(options.get("effect"))):
-            options["effect"] = renamed
         try:  # No checker interprets the test's responses, so it may receive any status.
             parsed = convert_options(HttpFaultOptions, {**options, "clients": False})
         except OptionErrors as error:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 from msgspec import Struct
 
-from weaklink.apps.intercept.steps import RENAMED_EFFECTS, StepEffect, StepEvent, StepReached
+from weaklink.apps.intercept.steps import StepEffect, StepEvent, StepReached
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import WATCH, Op, observation
@@ -86,5 +86,4 @@ def find_affected_requests(ops: Iterable[Op]) -> list[AffectedRequest]:
 
 
 def _decode(op: Op) -> AffectedRequest:
-    effect = RENAMED_EFFECTS.get(op.value["effect"], op.value["effect"])
-    return msgspec.convert({**op.value, "effect": effect, "time": op.time}, AffectedRequest)
+    return msgspec.convert({**op.value, "time": op.time}, AffectedRequest)

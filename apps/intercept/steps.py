@@ -28,13 +28,6 @@ TERMINATION_DELAY = SECOND // 2
 TERMINATION_HOLD = 3 * SECOND // 2
 DISK = "disk"  # The receiver of a sync or rename.
 REPEAT_DURATION = 3 * SECOND  # By default, how long the copy of a request may take.
-# The former names of effects, which saved histories and old plans contain.
-RENAMED_EFFECTS = {
-    "status": "error",
-    "status-503": "error",
-    "delay": "delay-reply",
-    "lose-response": "lose-reply",
-}
 
 
 class StepKind(StrEnum):

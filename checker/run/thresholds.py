@@ -188,10 +188,6 @@ class ThresholdChecker(StagedChecker):
         sent = {call.invoke.f for call in list_workload_calls(history)}
         return min(set(self._required_ops) - sent, default="")
 
-    def find_shortfalls(self, history: History) -> list[str]:
-        """Describe each minimum number of successful operations that the history does not reach."""
-        return list(map(str, self._find_missed(history)))
-
     def _find_missed(self, history: History) -> list[_Shortfall]:
         ok_ops = [call.last_op for call in list_workload_calls(history) if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)

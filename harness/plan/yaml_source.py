@@ -702,16 +702,6 @@ class _TreeBuilder:
             if name not in self.environ and default is None:
                 message = f"the environment has no variable {name!r}"
                 self.report_issue(location, field, message, OptionCode.UNSET_VARIABLE)
-            if self.environ.get(name) == "...":  # Earlier releases printed values as dots.
-                hint = (
-                    f"replace the dots in {name}=... with the real value, or omit that assignment"
-                )
-                self.report_issue(
-                    location,
-                    field,
-                    f"{hint} if the variable is set already",
-                    OptionCode.UNSET_VARIABLE,
-                )
             return self.environ.get(name, default or "")
 
         return _VARIABLE.sub(substitute, text)

@@ -92,7 +92,6 @@ if TYPE_CHECKING:
 
 MARKDOWN_FILE = FAILURE_REPORT_FILE
 JSON_FILE = "failure.json"
-OBSOLETE_HTML_FILE = "failure.html"  # Written by earlier versions.
 SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
 MAX_OPERATIONS = 12
@@ -202,7 +201,6 @@ def write_failure_report(run: ReportedRun, additions: ReportAdditions) -> Failur
 
     For any other run, delete an existing report. The plots must already have been written.
     """
-    (run.directory / OBSOLETE_HTML_FILE).unlink(missing_ok=True)
     if run.error or primary_failures(run.outcomes):
         return _save_report(run.directory, _build_report(run, additions))
     for name in (MARKDOWN_FILE, JSON_FILE):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -427,8 +427,9 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
             exits[code] += runs
         for name, runs in tally.passed.items():
             passed[name] += runs
-        for plan, exit_code, runs in _iter_plan_counts(tally):
-            session.count_plan_runs(plan, exit_code, runs)
+        for plan, counts in tally.plan_exit_codes.items():
+            for exit_code, runs in counts.items():
+                session.count_plan_runs(plan, exit_code, runs)
         for name, runs in tally.gaps.items():
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
@@ -458,21 +459,6 @@ def _add_campaign_fields(session: RunTally, tally: RunTally) -> None:
 
 def _add_counts(first: dict[str, int], second: dict[str, int]) -> dict[str, int]:
     return dict(Counter(first) + Counter(second))
-
-
-def _iter_plan_counts(tally: RunTally) -> Iterator[tuple[str, int, int]]:
-    """Yield the name of a plan, an exit code, and a number of runs that ended with it."""
-    if tally.plan_exit_codes:
-        for plan, counts in tally.plan_exit_codes.items():
-            for exit_code, runs in counts.items():
-                yield plan, exit_code, runs
-        return
-    # Earlier versions counted only by configuration, without replays and tolerated unknowns.
-    for configuration, runs in tally.passed.items():
-        yield configuration.partition(" ")[0], EXIT_OK, runs
-    for stats in tally.failures.values():
-        for configuration, runs in stats.configurations.items():
-            yield configuration.partition(" ")[0], stats.exit_code, runs
 
 
 def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:

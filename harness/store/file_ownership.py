@@ -44,7 +44,6 @@ _REPORT_HEAD_BYTES = 1 << 16
 _PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
 _PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Other programs write metadata here.
 _FAILURE_REPORT_FILES = {
-    "failure.html": _PAGE,  # Written by earlier versions, and deleted by a new report.
     "failure.md": re.compile(rb"\n\*\*Likely cause: "),
     "failure.json": re.compile(rb'\A\{\s*"summary":.*"attribution":', re.DOTALL),
 }

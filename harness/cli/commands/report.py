@@ -30,7 +30,6 @@ from weaklink.harness.runner.plans.plan_info import system_name
 from weaklink.harness.runner.publishing.reports import write_index
 from weaklink.harness.runner.publishing.web_browser import start_browser
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
-from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.run_evidence import RunEvidence
 
 
@@ -98,13 +97,9 @@ def _update_index(run_dir: Path) -> None:
 
 
 def _has_complete_report(run_dir: Path) -> bool:
-    """Return whether a run has its plots, and a page in the current layout."""
-    try:
-        page = safe_read_bytes(run_dir / "report.html")
-    except UserError:
-        return False
-    has_plots = all((run_dir / f"{name}.svg").is_file() for name in ("timeline", "latency", "rate"))
-    return has_plots and b'id="run-data"' in page
+    """Return whether a run has its plots and its page."""
+    names = ("report.html", "timeline.svg", "latency.svg", "rate.svg")
+    return all((run_dir / name).is_file() for name in names)
 
 
 def check_saved_run(

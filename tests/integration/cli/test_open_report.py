@@ -50,7 +50,7 @@ def test_single_run_has_its_plots_and_only_an_incomplete_report_is_rendered_agai
         assert main(["report", "--open"]) == 0
         return bool(rendered)
 
-    page.write_text("<h1>The page of an earlier version</h1>")
+    page.unlink(missing_ok=True)
     assert is_rendered_again()
     page.write_text('<script id="run-data"></script>')
     assert is_rendered_again()

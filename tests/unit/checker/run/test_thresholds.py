@@ -11,6 +11,7 @@ from tests.support.builders.histories import build_history, fault_op, ok_op
 from tests.unit.checker.run.test_faults_applied import partition_events
 from weaklink import CasRegisterModel, LinearizabilityChecker, ThresholdChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.stats import StatsChecker
 from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
@@ -121,9 +122,9 @@ def test_ok_ops_during_faults_threshold_can_be_met_or_disabled() -> None:
 @pytest.mark.parametrize(("f", "is_enough"), [("assign", False), ("send", True)])
 def test_local_operation_is_no_success_during_a_fault(f: str, is_enough: bool) -> None:
     history = build_history(partition_events(50, 60, dropped=1), ok_op(54, 55, 0, f, [1]))
-    inner = LinearizabilityChecker(CasRegisterModel())
-    checker = ThresholdChecker(inner, Thresholds(), (), ("n1", "n2", "n3"))
-    assert (not checker.find_shortfalls(history)) is is_enough
+    checker = ThresholdChecker(StatsChecker(), Thresholds(), (), ("n1", "n2", "n3"))
+    expected = Verdict.VALID if is_enough else Verdict.UNKNOWN
+    assert run_checker(checker, history).verdict == expected
 
 
 def test_invalid_stays_invalid_on_little_evidence() -> None:

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, PlanError, truncate_middle
+from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, truncate_middle
 from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, invoke, observation
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
@@ -52,11 +52,6 @@ def test_redaction_skips_longer_words_faults_and_roles() -> None:
         Op(0, 0, NEMESIS, "info", "kill", "leader"),
     ):
         assert secrets.redact_op(op) == op
-
-
-def test_ellipsis_placeholder_is_rejected_as_a_secret() -> None:
-    with pytest.raises(PlanError, match="replace the dots in X="):
-        plan_secrets("{command: [app, '${X}']}", X="...")
 
 
 def test_assertion_kind_is_not_redacted() -> None:

@@ -158,10 +158,7 @@ def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path
     assert "<li>&lt;x&gt; " in page and "(never true)" in page and "never reached" not in page
 
 
-@pytest.mark.parametrize("is_old_tally", [False, True])
-def test_verdicts_of_each_plan_include_runs_that_were_not_kept(
-    is_old_tally: bool, tmp_path: Path
-) -> None:
+def test_verdicts_of_each_plan_include_runs_that_were_not_kept(tmp_path: Path) -> None:
     (tmp_path / "sessions").mkdir()
     nights = [{"a": [0, 0], "b": [0, 1], "c": [255]}, {"a": [0, 0, 0], "b": [0, 1, 1, 2]}]
     for day, night in enumerate(nights, 1):
@@ -171,8 +168,6 @@ def test_verdicts_of_each_plan_include_runs_that_were_not_kept(
             for code in exit_codes:
                 run = SavedRunSummary(plan=plan, exit_code=code)
                 tally.add_run(run, started, "", f"failure {code}" if code else "")
-        if is_old_tally:
-            tally.plan_exit_codes = {}
         write_json(tmp_path / f"sessions/{day}.json", tally)
     add_report(write_run(tmp_path, "b", "20270102T010000.000+0000", exit_code=1))
 
