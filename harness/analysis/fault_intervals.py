@@ -85,7 +85,7 @@ class NemesisEvent(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The plan's word for the fault, such as "kill" or "crash"."""
+        """The plan's word for the fault, such as "kill" or "slow"."""
         return get_fault_name(self.kind, self.f, self.package)
 
     @property
@@ -156,7 +156,7 @@ class FaultInterval(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The plan's word for the fault, such as "kill", "crash" or "slow-disk"."""
+        """The plan's word for the fault, such as "kill", "slow" or "slow-disk"."""
         return get_fault_name(self.kind, self.f, self.package)
 
 

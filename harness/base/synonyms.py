@@ -44,6 +44,7 @@ SYNONYMS = (
     SynonymEntry("checkers", "check checks model"),
     SynonymEntry("properties", "invariants assertions probes"),
     SynonymEntry("expect", "expected expectations assert"),
+    SynonymEntry("limits", "max_outage", "as in `limits: {max_outage: 2s}`"),
     SynonymEntry("recovery_time", "cooldown quiesce"),
     SynonymEntry("silent_wipe", "announced", "with the opposite value"),
     SynonymEntry("driver", "mode backend"),
@@ -64,7 +65,7 @@ SYNONYMS = (
     SynonymEntry("shrink", "minimize reduce"),
     SynonymEntry("replay", "rerun reproduce"),
     # Faults.
-    SynonymEntry("kill", "stop down sigkill kill-node pod-kill pod-failure container-kill"),
+    SynonymEntry("kill", "crash stop down sigkill kill-node pod-kill pod-failure container-kill"),
     SynonymEntry("kill", "silent-wipe", "with `silent_wipe: true`"),
     SynonymEntry("corrupt", "corrupt-last", "with `last: true`"),
     SynonymEntry("kill", "wipe wipe-disk disk-loss amnesia", "with `wipe: true`"),

@@ -693,7 +693,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
 
 
 # Other names that a plan may use for a fault. Reports repeat the name that the plan used.
-FAULT_ALIASES = {"crash": "kill", "slow": "packet"}
+FAULT_ALIASES = {"slow": "packet"}
 CUSTOM_FAULT = "fault"  # The kind of user-defined and composite faults; see nemesis/custom.py.
 
 
@@ -748,8 +748,8 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
 def get_fault_name(kind: str, f: str, package: str) -> str:
     """Return the plan's word for a fault, given its kind, start operation and package name.
 
-    >>> get_fault_name("kill", "kill", "crash-2"), get_fault_name("disk", "slow-disk", "")
-    ('crash', 'slow-disk')
+    >>> get_fault_name("packet", "packet", "slow-2"), get_fault_name("disk", "slow-disk", "")
+    ('slow', 'slow-disk')
     >>> get_fault_name(CUSTOM_FAULT, "start-fault", "kill_two-3")
     'kill_two'
     """
@@ -765,8 +765,8 @@ def get_fault_name(kind: str, f: str, package: str) -> str:
 def get_declared_name(name: str, options: Mapping[str, Any]) -> str:
     """Return the name under which a system declares whether it tolerates a plan's fault.
 
-    >>> get_declared_name("crash", {}), get_declared_name("kill", {"silent_wipe": True})
-    ('kill', 'silent-wipe')
+    >>> get_declared_name("slow", {}), get_declared_name("kill", {"silent_wipe": True})
+    ('packet', 'silent-wipe')
     """
     if name == "corrupt" and options.get("last"):
         return "corrupt-last"

@@ -246,7 +246,6 @@ class PlanDraft:
         tree = self.tree
 
         # 1. Convert each top-level key to its type.
-        _expand_max_outage(tree)
         if not _has_custom_system(tree):  # Its options can mean anything.
             _keep_text_as_written(tree)
             _default_to_live_for_version(tree)
@@ -292,25 +291,6 @@ class PlanDraft:
                     self._issues.append(self.tree.locate_issue(("system",), message, code))
             self.tree.value["system"] = PlanNode(None, system.location)
         self.tree.value["system"].record_paths(("system",))
-
-
-def _expand_max_outage(tree: PlanNode) -> None:
-    """Replace the short form `max_outage` with the entries of `limits` that it stands for."""
-    short_form = tree.value.pop("max_outage", None)
-    if short_form is None or short_form.value is None:
-        return
-
-    entries: list[PlanNode] = []
-    limits = tree.child("limits")
-    if limits and limits.value is not None:
-        entries += limits.value if isinstance(limits.value, list) else [limits]
-    if isinstance(short_form.value, dict):
-        for name, bound in short_form.value.items():
-            operation = PlanNode(name, bound.location, path=bound.path)
-            entries.append(PlanNode({"operation": operation, "max_outage": bound}, bound.location))
-    else:
-        entries.append(PlanNode({"max_outage": short_form}, short_form.location))
-    tree.value["limits"] = PlanNode(entries, short_form.location)
 
 
 def _default_to_live_for_version(tree: PlanNode) -> None:
@@ -365,7 +345,7 @@ def _as_override(change: str | FieldOverride) -> FieldOverride:
 
 
 def _list_plan_keys() -> set[str]:
-    keys = {*PlanDocument.__struct_fields__, "max_outage"}
+    keys = set(PlanDocument.__struct_fields__)
     for section in PLAN_SECTIONS.values():
         keys.update(section.__struct_fields__)
     return keys

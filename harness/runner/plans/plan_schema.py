@@ -78,11 +78,6 @@ def plan_json_schema() -> JsonSchema:
         description = root["properties"][key]["description"]
         root["properties"][key] = annotate(schema, {"description": description})
     root["properties"]["matrix"] = _matrix_schema(builder)
-    root["properties"]["max_outage"] = {
-        "description": "A short form of `limits`: one duration, or one for each operation.",
-        "type": ["string", "object"],
-        "additionalProperties": {"type": "string"},
-    }
     for key, schema in root["properties"].items():
         if key not in root["required"]:  # An optional key without a value has its default.
             keywords = {

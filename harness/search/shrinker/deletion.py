@@ -25,7 +25,7 @@ from weaklink.harness.search.shrinker.plan_times import (
 )
 
 READ_OPS = ("read", "exists", "getData", "getChildren")
-MERGEABLE_FAULTS = ("partition", "packet", "slow", "pause", "kill", "crash")
+MERGEABLE_FAULTS = ("partition", "packet", "slow", "pause", "kill")
 MAX_MERGED_DURATION = 3 * SECOND
 
 

@@ -265,13 +265,3 @@ def test_live_run_names_what_limited_it() -> None:
     assert find_basis(plan, {"controller_cpu": 0.5, "machine_cpu": 0.5}) == "measured"
     assert find_basis(plan, {"controller_cpu": 0.95, "machine_cpu": 0.5}) == "busy-controller"
     assert find_basis(plan, {"controller_cpu": 0.5, "machine_cpu": 0.95}) == "busy-machine"
-
-
-def test_max_outage_is_a_short_form_of_limits() -> None:
-    latency = {"p50": "1s"}
-    short = load_plan(PLAN | {"limits": latency, "max_outage": {"read": "300ms"}})
-    long = load_plan(PLAN | {"limits": [latency, {"operation": "read", "max_outage": "300ms"}]})
-    assert short.limits == long.limits
-    assert load_plan(PLAN, ["max_outage=2s"]) == load_plan(PLAN, ["limits={max_outage: 2s}"])
-    with pytest.raises(PlanError, match=r"max_outage\.raed"):
-        load_plan(PLAN | {"max_outage": {"raed": "300ms"}})

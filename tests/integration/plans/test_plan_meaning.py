@@ -80,7 +80,7 @@ def list_injections(plan: Plan) -> list[tuple[str, int, int]]:
             ["At 2 s, kill the head and the tail.", "This lasts 2 s."],
         ),
         (
-            "fault: crash, targets: tail, at: 3s",
+            "fault: kill, targets: tail, at: 3s",
             [("n3", 3, 5)],
             ["At 3 s, kill the tail.", "This lasts until the end, at 5 s."],
         ),
@@ -270,9 +270,9 @@ def test_saved_plan_keeps_its_rate(rate: Any, built_in: float, custom: float) ->
 def test_summary_has_the_plans_word_and_says_what_the_nodes_are(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    make_plan("fault: crash, targets: leader, at: 2s")
+    make_plan("fault: slow, targets: leader, delay: 5ms, at: 2s")
     assert main(["run", "plan.yaml"]) == 0
-    assert re.search(r"crash leader x1: z\d \(coordination server\)", capsys.readouterr().out)
+    assert re.search(r"slow leader x1: z\d .* is a coordination server", capsys.readouterr().out)
 
 
 @pytest.mark.slow

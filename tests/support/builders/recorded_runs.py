@@ -26,7 +26,7 @@ def generate_plan(system: str, seed: int) -> Plan:
         {"fault": "packet", "targets": "all", "loss": 0.1, "duplicate": 0.3, "delay": "8ms"},
         {"fault": "kill", "targets": rng.choice(["one", "all"])},
         {"fault": "pause"},
-        {"fault": rng.choice(["fill-disk", "crash", "membership"])},
+        {"fault": rng.choice(["fill-disk", "kill", "membership"])},
     ]
     for fault in faults:
         fault["at"] = f"{rng.randrange(600, 1100)}ms"
