@@ -164,7 +164,7 @@ def _describe_other_workloads(base: ResolvedPlan) -> Iterator[str]:
 def _describe_sizes(bases: Sequence[ResolvedPlan]) -> str:
     if sizes := sorted({size for base in bases for size in list_cluster_sizes(base)}):
         return f"cluster sizes: {', '.join(map(str, sizes))}"
-    return "cluster sizes: at most the plan's, because `fuzz.cluster_sizes` declares no others"
+    return "cluster sizes: only the plan's, because `fuzz.cluster_sizes` declares no others"
 
 
 def _describe_faults(bases: Sequence[ResolvedPlan], searched: Sequence[str]) -> Iterator[str]:
