@@ -1,27 +1,19 @@
 """Decide which accepted failures of `chaos` and `fuzz` are fixed, so that their entries expire.
 
-An entry becomes obsolete in a session in which its failure did not occur, no retry of that failure
-was inconclusive, and chance no longer explains the passes since its last occurrence. It then stays
-obsolete until the user deletes it or changes its reason. Each plan file has its own history,
-and so has each cell of a matrix.
+An entry becomes obsolete when `FixTracker` finds its failure fixed. It then stays obsolete until
+the user deletes it or changes its reason. Each plan file has its own history, and so has each cell
+of a matrix.
 """
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_left
-from collections import Counter
 from collections.abc import Sequence
 
 from msgspec import Struct
 
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.store.campaign_stats import PlanFileTally, RunTally
-
-# The return of an accepted failure turns a green night red. Calling it fixed therefore takes more
-# evidence than for other failures, which fail the night whether or not they were resolved.
-MAX_CHANCE_OF_ABSENCE = 0.001
-_MAX_ESTIMATED_PASSES = 10**9
+from weaklink.harness.store.fix_tracker import FixTracker
 
 
 class AcceptanceStatus(Struct, frozen=True):
@@ -95,25 +87,6 @@ def find_obsolete_reasons(sessions: Sequence[RunTally], file: str) -> dict[str, 
     }
 
 
-def compute_chance_of_absence(failed: int, passed: int, passed_since: int) -> float:
-    """Return the probability that an unchanged failure misses the last `passed_since` runs.
-
-    This is Fisher's exact test. Unlike an estimated rate, it allows for how little a few
-    occurrences say about the true rate.
-
-    >>> round(compute_chance_of_absence(failed=1, passed=99, passed_since=300), 2)
-    0.25
-    """
-    earlier = failed + passed
-    return math.exp(
-        _log_permutations(earlier, failed) - _log_permutations(earlier + passed_since, failed)
-    )
-
-
-def _log_permutations(total: int, chosen: int) -> float:
-    return math.lgamma(total + 1) - math.lgamma(total - chosen + 1)
-
-
 class _AcceptanceTracker:
     """Tracks one signature of one plan file. `status` is None while the file does not list it."""
 
@@ -121,17 +94,11 @@ class _AcceptanceTracker:
         self.status: AcceptanceStatus | None = None
         self._file = file
         self._signature = signature
-        self._failed: Counter[str] = Counter()  # Failing runs, by configuration.
-        self._passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
-        self._passed_since: Counter[str] = Counter()
+        self._fix = FixTracker()
 
     def add_session(self, tally: PlanFileTally, retry_exit_codes: Sequence[int]) -> None:
         has_occurred = self._signature in tally.failed
-        self._failed.update(tally.failed.get(self._signature, {}))
-        self._passed_since.update({config: tally.passed.get(config, 0) for config in self._failed})
-        if has_occurred:
-            self._passed += self._passed_since
-            self._passed_since.clear()
+        self._fix.add_session(tally.failed.get(self._signature, {}), tally.passed, retry_exit_codes)
 
         reason = tally.reasons.get(self._signature)
         if reason is None:
@@ -141,8 +108,7 @@ class _AcceptanceTracker:
         if previous is None or previous.reason != reason:
             previous = AcceptanceStatus(self._file, self._signature, reason)
         was_obsolete = previous.is_obsolete or tally.obsolete.get(self._signature) == reason
-        passes_needed = self._estimate_passes_needed()
-        is_fixed = self._is_absence_significant() and not any(retry_exit_codes)
+        is_fixed = self._fix.is_fixed
         has_returned = was_obsolete and not is_fixed and (has_occurred or previous.has_returned)
         self.status = AcceptanceStatus(
             self._file,
@@ -150,21 +116,5 @@ class _AcceptanceTracker:
             reason,
             was_obsolete or is_fixed,
             has_returned,
-            passes_needed,
+            self._fix.estimate_passes_needed(),
         )
-
-    def _estimate_passes_needed(self) -> int | None:
-        """Estimate the missing passes, if the configurations that failed run equally often."""
-        if not self._failed:
-            return None
-        each = bisect_left(range(_MAX_ESTIMATED_PASSES), True, key=self._is_absence_significant)
-        return each * len(self._failed)
-
-    def _is_absence_significant(self, more_passes: int = 0) -> bool:
-        chance = math.prod(
-            compute_chance_of_absence(
-                failed, self._passed[config], self._passed_since[config] + more_passes
-            )
-            for config, failed in self._failed.items()
-        )
-        return chance < MAX_CHANCE_OF_ABSENCE

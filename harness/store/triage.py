@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -21,6 +20,11 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.acceptance_history import AcceptanceStatus, track_acceptances
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
+from weaklink.harness.store.fix_tracker import (
+    MAX_CHANCE_OF_ABSENCE,
+    FixTracker,
+    compute_chance_of_absence,
+)
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     find_first_plot,
@@ -43,8 +47,6 @@ TRIAGE_STATES = (NEW, REGRESSED, ONGOING, FOR_REVIEW, ACCEPTED, NOT_SEEN, NOT_RU
 ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not accepted.
 TOLERATED_STATES = (FOR_REVIEW, ACCEPTED)
 
-# A failure is resolved once it would have been expected this many times without occurring.
-MIN_EXPECTED_OCCURRENCES = 3
 RESOLVED_DISPLAY_SESSIONS = 7  # For how many sessions a resolved failure is still listed.
 RETENTION_PERIOD = timedelta(days=90)  # Counted from the last occurrence.
 
@@ -263,18 +265,12 @@ def format_day_and_time(time: datetime) -> str:
 
 
 class _FailureTracker:
-    """Tracks the state of one failure group from session to session.
-
-    Only passing runs are evidence that a failure is absent, because another failure may mask it.
-    """
+    """Tracks the state of one failure group from session to session."""
 
     def __init__(self, signature: str, *, is_known: bool) -> None:
         self.signature = signature
         self.state = ONGOING if is_known else ""
-        self.failed: Counter[str] = Counter()  # Failing runs, by configuration.
-        self.passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
-        self.passed_since: Counter[str] = Counter()  # Passing runs after it.
-        self.is_accepted = False  # Whether an entry that is not obsolete accepts it.
+        self.fix = FixTracker()
 
     def add_session(
         self, session: RunTally, acceptances: Sequence[AcceptanceStatus]
@@ -290,13 +286,9 @@ class _FailureTracker:
         """
         retried = session.retried.get(self.signature, [])
         entries = [entry for entry in acceptances if entry.signature == self.signature]
-        self.is_accepted = any(not entry.is_obsolete for entry in entries)
-        if stats := session.failures.get(self.signature):
-            if self.state != RESOLVED:  # Passes while it was fixed must not lower its rate.
-                self.passed += self.passed_since
-            self.passed_since.clear()
-            self.failed.update(stats.configurations)
-            self.passed.update({config: session.passed.get(config, 0) for config in self.failed})
+        stats = session.failures.get(self.signature)
+        self.fix.add_session(stats.configurations if stats else {}, session.passed, retried)
+        if stats:
             if any(_has_returned_in(session, entry) for entry in entries):
                 self.state = ONGOING if self.state in (REGRESSED, ONGOING) else REGRESSED
             elif stats.is_for_review:
@@ -309,29 +301,15 @@ class _FailureTracker:
                 self.state = {"": NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
             return SessionStatus(self.state, stats.runs)
 
-        passed = {config: session.passed.get(config, 0) for config in self.failed}
-        self.passed_since.update(passed)
-        retries_passed = all(exit_code == EXIT_OK for exit_code in retried)
-        if self.state == RESOLVED or (self.has_enough_passes() and retries_passed):
+        # The failure may be fixed in most plans, but still accepted in one in which it is rare.
+        is_accepted = any(not entry.is_obsolete for entry in entries)
+        if self.state == RESOLVED or (self.fix.is_fixed and not is_accepted):
             self.state = RESOLVED
+        elif retried or any(session.passed.get(config) for config in self.fix.failed):
+            self.state = NOT_SEEN
         else:
-            self.state = NOT_SEEN if retried or any(passed.values()) else NOT_RUN
+            self.state = NOT_RUN
         return SessionStatus(self.state, 0)
-
-    def has_enough_passes(self) -> bool:
-        """Return whether the passes since the last occurrence suffice to call it resolved."""
-        return not self.is_accepted and self.expected_occurrences() >= MIN_EXPECTED_OCCURRENCES
-
-    def expected_occurrences(self) -> float:
-        """Estimate how often this failure would have recurred if its bug still existed.
-
-        The estimate is the earlier failure rate, multiplied by the number of successful runs since
-        the failure was last seen. A high estimate suggests that the bug is fixed.
-        """
-        return sum(
-            _expected_failures(failed, self.passed[config], self.passed_since[config])
-            for config, failed in self.failed.items()
-        )
 
 
 def _has_returned_in(session: RunTally, entry: AcceptanceStatus) -> bool:
@@ -442,16 +420,16 @@ def _explain_state(
 
     sentences = [f"Seen in {pluralize(runs, 'run')}, last on {format_day_and_time(stats.last)}."]
     if tracker.state == NOT_RUN:
-        was_run = any(config in session.passed for config in tracker.failed)
+        was_run = any(config in session.passed for config in tracker.fix.failed)
         plans = "the plans that showed this failure"
         return [
             *sentences,
             f"No run of {plans} passed." if was_run else f"None of {plans} was run.",
         ]
-    failed = tracker.failed.total()
-    passed = tracker.passed_since.total()
+    failed = tracker.fix.failed.total()
+    passed = tracker.fix.passed_since.total()
     if passed:
-        before = pluralize(failed + tracker.passed.total(), "run")
+        before = pluralize(failed + tracker.fix.passed.total(), "run")
         sentences.append(
             f"This failure used to occur in {failed:,} of {before} of the affected plans."
         )
@@ -463,8 +441,8 @@ def _explain_state(
             f"In {sum(map(bool, retried)):,} of {pluralize(len(retried), 'run')}, the plan that "
             "showed this failure had another failure or no verdict, which may hide this one."
         )
-    if tracker.state == NOT_SEEN and not tracker.has_enough_passes():
-        sentences.append("Too few runs have passed to consider this failure resolved.")
+    if tracker.state == NOT_SEEN and (needed := tracker.fix.estimate_passes_needed()):
+        sentences.append(f"About {pluralize(needed, 'more passing run')} would resolve it.")
     return sentences
 
 
@@ -489,13 +467,9 @@ def _format_newly_failing_plans(
             continue
         passed = latest_session.passed.get(config, 0)
         passed_earlier = sum(session.passed.get(config, 0) for session in earlier_sessions)
-        if _expected_failures(failed, passed, passed_earlier) >= MIN_EXPECTED_OCCURRENCES:
+        if compute_chance_of_absence(failed, passed, passed_earlier) < MAX_CHANCE_OF_ABSENCE:
             plans.append(config.partition(" ")[0])
     return ", ".join(plans)
-
-
-def _expected_failures(failed: int, passed: int, runs: int) -> float:
-    return runs * failed / max(1, failed + passed)
 
 
 def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: str) -> str:

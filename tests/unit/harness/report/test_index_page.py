@@ -182,10 +182,10 @@ def test_verdicts_of_each_plan_include_runs_that_were_not_kept(tmp_path: Path) -
 
 def write_triage_page(root: Path) -> Path:
     """Write a triage page with sixteen sessions and one failure group in each state."""
-    recent_sessions = {"new": "......x", "regressed": "xx....x", "ongoing": "xxxxxxx"}
-    recent_sessions |= {"not seen": ".....x.", "not run": "xxxxxx ", "resolved": "xxx...."}
+    recent_sessions = {"new": "......x", "regressed": "xxxxxxxx.......x", "ongoing": "xxxxxxx"}
+    recent_sessions |= {"not seen": ".....x.", "not run": "xxxxxx ", "resolved": "xxxxxxxx......"}
     for state, days in recent_sessions.items():
-        for day, symbol in enumerate("." * 9 + days, 1):
+        for day, symbol in enumerate(days.rjust(16, "."), 1):
             started = f"202701{day:02}T020000.000+0000"
             if symbol == ".":
                 write_run(root, state, started)

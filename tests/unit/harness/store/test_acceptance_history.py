@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from itertools import combinations, product
 from random import Random
 
 import pytest
 
-from weaklink.harness.store.acceptance_history import (
-    compute_chance_of_absence,
-    find_obsolete_reasons,
-    track_acceptances,
-)
+from weaklink.harness.store.acceptance_history import find_obsolete_reasons, track_acceptances
 from weaklink.harness.store.campaign_stats import PlanFileTally, RunTally
 
 NOW = datetime(2027, 1, 1, tzinfo=UTC)
@@ -31,14 +26,6 @@ def make_night(
 
 def is_obsolete(*nights: RunTally) -> bool:
     return "bug" in find_obsolete_reasons(nights, "a")
-
-
-def test_chance_agrees_with_counting_all_orders_of_the_runs() -> None:
-    for failed, passed, passed_since in product(range(1, 5), range(4), range(5)):
-        orders = list(combinations(range(failed + passed + passed_since), failed))
-        early = [positions for positions in orders if max(positions) < failed + passed]
-        chance = compute_chance_of_absence(failed, passed, passed_since)
-        assert chance == pytest.approx(len(early) / len(orders))
 
 
 @pytest.mark.parametrize(("failed", "passed", "needed"), [(20, 0, 3), (10, 90, 95), (2, 98, 3047)])

@@ -106,7 +106,11 @@ NEVER_FAILS = {PASS: 100}
         ([{"a": FAILS_OFTEN}, {"a": {PASS: 9}}], ["new", "not seen"]),
         (
             [{"a": FAILS_RARELY}, *[{"a": NEVER_FAILS}] * 3],
-            ["new", "not seen", "not seen", "resolved"],
+            ["new", "not seen", "not seen", "not seen"],
+        ),
+        (
+            [{"a": FAILS_OFTEN}, {"a": {PASS: 94}}, {"a": {PASS: 1}}],
+            ["new", "not seen", "resolved"],
         ),
         (
             [{"a": FAILS_RARELY}, {"a": NEVER_FAILS}, {"a": FAILS_RARELY}],
@@ -140,7 +144,7 @@ def test_description_gives_first_occurrence_frequency_and_reason(tmp_path: Path)
         "Seen in 1 run, last on 4 Jan, 23:30. This failure used to occur in 1 of 100 "
         "runs of the affected plans. "
         "Since then, 100 runs passed. The plan that showed this failure passes now. "
-        "Too few runs have passed to consider this failure resolved."
+        "About 99,800 more passing runs would resolve it."
     )
     write_campaign(tmp_path, 48, {"a": FAILS_RARELY, "b": FAILS_OFTEN})
     assert find_group(tmp_path).explanation == (

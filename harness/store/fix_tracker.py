@@ -1,0 +1,98 @@
+"""Decide whether a failure that no longer occurs is fixed, or merely rare.
+
+Triage calls a fixed failure resolved, and an entry that accepts it becomes obsolete.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+# Chance no longer explains a failure's absence if it is less likely than this.
+MAX_CHANCE_OF_ABSENCE = 0.001
+_MAX_ESTIMATED_PASSES = 10**9
+
+
+def compute_chance_of_absence(failed: int, passed: int, passed_since: int) -> float:
+    """Return the probability that an unchanged failure misses the last `passed_since` runs.
+
+    This is Fisher's exact test. Unlike an estimated rate, it allows for how little a few
+    occurrences say about the true rate.
+
+    >>> round(compute_chance_of_absence(failed=1, passed=99, passed_since=300), 2)
+    0.25
+    """
+    earlier = failed + passed
+    return math.exp(
+        _log_permutations(earlier, failed) - _log_permutations(earlier + passed_since, failed)
+    )
+
+
+def _log_permutations(total: int, chosen: int) -> float:
+    return math.lgamma(total + 1) - math.lgamma(total - chosen + 1)
+
+
+class FixTracker:
+    """Counts the runs with and without one failure, from session to session.
+
+    Only passing runs are evidence that a failure is absent, because another failure may mask it.
+    They count only in the configurations in which the failure has occurred.
+
+    Attributes:
+        failed: The number of failing runs, by configuration.
+        passed: The number of passing runs up to the last session with the failure.
+        passed_since: The number of passing runs after that session.
+        is_fixed: Whether chance no longer explains those passes. Only an occurrence resets it.
+    """
+
+    def __init__(self) -> None:
+        self.failed: Counter[str] = Counter()
+        self.passed: Counter[str] = Counter()
+        self.passed_since: Counter[str] = Counter()
+        self.is_fixed = False
+
+    def add_session(
+        self, failed: Mapping[str, int], passed: Mapping[str, int], retry_exit_codes: Sequence[int]
+    ) -> None:
+        """Count the runs of the next session.
+
+        Args:
+            failed: The number of runs with the failure, by configuration.
+            passed: The number of passing runs, by configuration.
+            retry_exit_codes: The results of the failure's saved examples. Unless all of them
+                passed, this session cannot show that the failure is fixed.
+        """
+        self.failed.update(failed)
+        relevant_passes = {config: passed.get(config, 0) for config in self.failed}
+        if failed:
+            if not self.is_fixed:  # Passes while it was fixed must not lower its rate.
+                self.passed.update(self.passed_since)
+            self.passed.update(relevant_passes)
+            self.passed_since.clear()
+            self.is_fixed = False
+            return
+        self.passed_since.update(relevant_passes)
+        if self._is_absence_significant() and not any(retry_exit_codes):
+            self.is_fixed = True
+
+    def estimate_passes_needed(self) -> int | None:
+        """Estimate the missing passes, if the configurations that failed run equally often.
+
+        Returns:
+            The number of runs, or None if no run has shown the failure.
+        """
+        if not self.failed:
+            return None
+        each = bisect_left(range(_MAX_ESTIMATED_PASSES), True, key=self._is_absence_significant)
+        return each * len(self.failed)
+
+    def _is_absence_significant(self, more_passes: int = 0) -> bool:
+        chance = math.prod(
+            compute_chance_of_absence(
+                failed, self.passed[config], self.passed_since[config] + more_passes
+            )
+            for config, failed in self.failed.items()
+        )
+        return chance < MAX_CHANCE_OF_ABSENCE
