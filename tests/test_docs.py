@@ -37,7 +37,7 @@ EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MUL
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
 # Commands whose output depends on the machine.
-MACHINE_DEPENDENT_OUTPUT = r"live|examples/|weaklink demo|shell|doctor|chaos|jetstream"
+MACHINE_DEPENDENT_OUTPUT = r"live|examples/|shell|doctor|chaos|jetstream"
 SETUP_COMMANDS = {  # Command pattern -> command to run first.
     r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
@@ -51,7 +51,7 @@ REQUIRED_CAPABILITIES = {  # Command pattern -> capability name in `weaklink doc
     r"rabbitmq": "system: rabbitmq",
     r"jetstream": "system: nats",
     r"zookeeper-server": "system: zookeeper-server",
-    r"demo.(redis-unsynced|zookeeper-server-disks)": "disk faults (databases)",
+    r"redis-unsynced": "power failures (databases)",
 }
 SKIP_REASONS = {  # Command pattern -> why it cannot be run here.
     r"^make|^source|pip install": "covered by CI, which runs `make test` in a clean clone",

@@ -302,7 +302,8 @@ class RecoveryVerdict:
         if self._allow_late_recovery:
             data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
             return None
-        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", f"the system {message}")
+        message = f"the system {message}"
+        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", message)
         fields = {"time_ns": self._faults_end, "duration_ns": recovery_ns, "limit_ns": self._limit}
         return Violation(
             rule, f"{message}. Increase `recovery_time` if that is acceptable", fields=fields

@@ -20,6 +20,7 @@ COMMAND_LOGGER = LOGGER.getChild("commands")
 _URL_PASSWORD = re.compile(r"(://[^/:@\s]*:)[^/\s]+@")
 _redactors: list[Callable[[str], str]] = []
 _quiet = False
+_verbose = False
 
 
 class _PrintableFormatter(logging.Formatter):
@@ -55,6 +56,17 @@ def set_quiet(quiet: bool) -> None:
 def is_quiet() -> bool:
     """Return whether progress and passing results are hidden, as with `-q`."""
     return _quiet
+
+
+def set_verbose(verbose: bool) -> None:
+    """Show or hide the details of results. This does not affect the diagnostic log."""
+    global _verbose
+    _verbose = verbose
+
+
+def is_verbose() -> bool:
+    """Return whether results are printed with all their details, as with `-v`."""
+    return _verbose
 
 
 def log_warning(text: str) -> None:

@@ -22,7 +22,6 @@ COMMANDS = ExtensionPoint[click.Command](
         "accept": "weaklink.harness.cli.definitions.searching:accept",
         "chaos": "weaklink.harness.cli.definitions.searching:chaos",
         "check": "weaklink.harness.cli.definitions.inspecting:check",
-        "demo": "weaklink.harness.cli.definitions.running:demo",
         "doctor": "weaklink.harness.cli.definitions.setting_up:doctor",
         "fuzz": "weaklink.harness.cli.definitions.searching:fuzz",
         "github": "weaklink.harness.cli.definitions.inspecting:github",

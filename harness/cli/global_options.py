@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.log import log_to_stderr, set_quiet
+from weaklink.harness.base.log import log_to_stderr, set_quiet, set_verbose
 
 COMPLETION_VARIABLE = "_WEAKLINK_COMPLETE"  # Set by the shell's completion script.
 
@@ -51,6 +51,11 @@ def _print_completion_script(context: click.Context) -> None:
     context.exit()
 
 
+def _enable_verbose_output(_: click.Context) -> None:
+    set_verbose(True)
+    log_to_stderr(logging.DEBUG)
+
+
 version_option = _action_option(
     "--version", action=_print_version, is_eager=True, help="Show the version and exit."
 )
@@ -69,6 +74,6 @@ quiet_option = _action_option(
 verbose_option = _action_option(
     "-v",
     "--verbose",
-    action=lambda _: log_to_stderr(logging.DEBUG),
-    help="Log each external command to standard error.",
+    action=_enable_verbose_output,
+    help="Print all details, and log each external command to standard error.",
 )

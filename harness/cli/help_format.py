@@ -28,7 +28,7 @@ _SECTIONS = (
         "Use `chaos` to repeat the faults that you wrote, and `fuzz` to try others.",
     ),
     HelpSection("Check histories and graph anomalies", ("report", "check")),
-    HelpSection("Test real databases and programs", ("demo", "doctor", "shell", "maelstrom")),
+    HelpSection("Test real databases and programs", ("doctor", "shell", "maelstrom")),
 )
 
 

@@ -22,14 +22,21 @@ from weaklink.harness.base.exit_codes import (
     EXIT_INTERRUPTED,
     EXIT_USAGE,
 )
-from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
+from weaklink.harness.base.log import (
+    LOGGER,
+    is_quiet,
+    log_to_stderr,
+    set_quiet,
+    set_verbose,
+    write_traceback,
+)
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
 
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # The commands whose speed depends on the checker's kernels.
-CHECKING_COMMANDS = ("chaos", "check", "demo", "fuzz", "maelstrom", "run", "shrink")
+CHECKING_COMMANDS = ("chaos", "check", "fuzz", "maelstrom", "run", "shrink")
 
 
 def run_app(command: click.Command, program_name: str, arguments: Sequence[str] | None) -> int:
@@ -40,6 +47,7 @@ def run_app(command: click.Command, program_name: str, arguments: Sequence[str] 
         return _invoke_command(command, program_name, arguments)
     finally:
         set_quiet(False)
+        set_verbose(False)
         if LOGGER.level != log_level:
             log_to_stderr(logging.NOTSET)
             LOGGER.setLevel(log_level)

@@ -21,6 +21,7 @@ STATUS_COLORS = {
     EXIT_UNKNOWN: "yellow",
     EXIT_ERROR: "magenta",
 }
+TEXT_WIDTH = 98  # For text that is wrapped. With an indent, it fits into 100 columns.
 _LABEL_WIDTH = len("Reproduce:")
 
 

@@ -17,7 +17,6 @@ NON_SIMULATING_COMMANDS = frozenset(
     {
         "accept",
         "check",
-        "demo",
         "doctor",
         "github",
         "list",

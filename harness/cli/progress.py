@@ -20,8 +20,24 @@ if TYPE_CHECKING:
     from weaklink.harness.contracts.driver import DriverStatus
     from weaklink.harness.plan.schema import Plan
 
-LINE_INTERVAL_S = 5.0  # Between progress lines in a pipe.
+# Between progress lines in a pipe. They only show the reader of a log that the command is alive.
+LINE_INTERVAL_S = 60.0
 BAR_DELAY_S = 0.3  # Work that finishes sooner gets no count bar.
+
+
+class LineTimer:
+    """Spaces out the progress lines in a pipe."""
+
+    def __init__(self) -> None:
+        self._last_line = time.monotonic()
+
+    def restart_if_due(self) -> bool:
+        """Return whether the next line is due. If so, start to wait for the one after it."""
+        now = time.monotonic()
+        if now - self._last_line < LINE_INTERVAL_S:
+            return False
+        self._last_line = now
+        return True
 
 
 class RunProgress:
@@ -119,14 +135,14 @@ def _default_stream() -> TextIO:
 
 
 class RunProgressLines:
-    """A run's progress as one plain line every few seconds."""
+    """A run's progress as one plain line a minute."""
 
     def __init__(self, label: str, total: Nanos, out: TextIO) -> None:
         self._label = label
         self._total = total
         self._out = out
         self._progress = RunProgress()
-        self._last_write = time.monotonic()
+        self._timer = LineTimer()
 
     def __enter__(self) -> RunProgressLines:
         return self
@@ -136,10 +152,8 @@ class RunProgressLines:
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
         """Print a progress line for the run, at most once every LINE_INTERVAL_S seconds."""
-        now = time.monotonic()
-        if now - self._last_write < LINE_INTERVAL_S:
+        if not self._timer.restart_if_due():
             return
-        self._last_write = now
         self._progress.update(ops)
         remaining = self._progress.format_time_left(status.now, self._total)
         faults = self._progress.faults_text
@@ -188,13 +202,13 @@ def show_count_progress(
 
 
 class CountProgressLines:
-    """A count of completed items as one plain line every few seconds."""
+    """A count of completed items as one plain line a minute."""
 
     def __init__(self, label: str, unit: str, out: TextIO) -> None:
         self._label = label
         self._unit = unit
         self._out = out
-        self._last_write = time.monotonic()
+        self._timer = LineTimer()
 
     def __enter__(self) -> CountProgressLines:
         return self
@@ -204,9 +218,7 @@ class CountProgressLines:
 
     def update(self, done: int, total: int) -> None:
         """Print "`done` of `total`" as a line, at most once every LINE_INTERVAL_S seconds."""
-        now = time.monotonic()
-        if total > 1 and now - self._last_write >= LINE_INTERVAL_S:
-            self._last_write = now
+        if total > 1 and self._timer.restart_if_due():
             self._out.write(f"{self._label}: {done:,} of {total:,} {self._unit}\n")
             self._out.flush()
 

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from textwrap import wrap
 
 from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
-from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.log import is_quiet, is_verbose
 from weaklink.harness.cli.layout import (
     STATUS_COLORS,
+    TEXT_WIDTH,
     format_block,
     format_exit_counts,
     format_fields,
@@ -33,13 +35,7 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
-from weaklink.harness.report.evidence import (
-    describe_caveats,
-    describe_evidence,
-    describe_faults,
-    describe_gap_counts,
-    describe_role_changes,
-)
+from weaklink.harness.report.evidence import describe_evidence, describe_gap_counts
 from weaklink.harness.report.performance_text import describe_long_startup, summarize_performance
 from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
 from weaklink.harness.report.warnings import (
@@ -52,7 +48,8 @@ from weaklink.harness.report.warnings import (
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.store.error_findings import find_crash_cause
-from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE
+from weaklink.harness.store.replay_result import ReplayStatus
+from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
     EVIDENCE_CHECK,
@@ -65,6 +62,10 @@ from weaklink.harness.store.run_result import (
 # The statement of the ZooKeeper checker already names these models, in other words.
 _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "unknown", "none"})
 MAX_ASSERTIONS_SHOWN = 10
+# The rows of evidence that a summary has without -v. A violation counts however little was tested.
+_ROWS_OF_VIOLATION = ("faults", "warning", "not checked")
+_ROWS_OF_NO_RESULT = (*_ROWS_OF_VIOLATION, "operations", "disabled")
+_ROWS_OF_PASS = (*_ROWS_OF_NO_RESULT, "properties", "checks", "recovery", "outage")
 
 
 def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str, str] = {}) -> str:
@@ -90,17 +91,19 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         )
         return "  ".join(filter(None, parts))
 
-    body = format_checks(outcome.results, evidence)
+    body = format_checks(outcome.results, evidence, outcome.nearby_faults)
     if outcome.error:
-        body += _format_error(outcome.error, has_verdicts=bool(outcome.results))
+        body += _format_error(outcome.error, plan, has_verdicts=bool(outcome.results))
     system = describe_system(plan, outcome.driver)
     body += describe_seeded_bugs(plan, system, outcome.results)
     body += [f"Note: {note}" for note in outcome.notes]
-    replay = {"Replay": str(outcome.replay or "")}
+    replay = ""
+    if outcome.replay and (is_verbose() or outcome.replay.status != ReplayStatus.IDENTICAL):
+        replay = str(outcome.replay)
     fields = {
         "Versions": format_packages(outcome.packages),
         **_list_files(outcome.directory),
-        **replay,
+        "Replay": replay,
         **extra_fields,
         "Reproduce": outcome.reproduce,
     }
@@ -120,10 +123,14 @@ def _format_run_heading(outcome: RunResult, plan: Plan) -> str:
     return format_status_line(outcome.exit_code, outcome.plan, details)
 
 
-def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
+def _format_error(error: ErrorInfo, plan: Plan, *, has_verdicts: bool) -> list[str]:
     """Format the error that ended a run, with a debugging hint if no check reached a verdict."""
     lines = _split_message(str(error), find_crash_cause(error.fields))
     lines[0] += f" [{error.code}]"
+    if error.code == ErrorCode.DEPENDENCY_MISSING:
+        if "command" in plan.system.options and plan.description:  # It may name the package.
+            lines += wrap(f"About this plan: {sanitize_line(plan.description)}", TEXT_WIDTH)
+        return lines
     if has_verdicts:
         return lines
     is_worker_lost = error.code in (ErrorCode.WORKER_TIMEOUT, ErrorCode.WORKER_CRASHED)
@@ -142,12 +149,19 @@ def _split_message(message: str, crash_cause: str) -> list[str]:
 
 
 def format_checks(
-    results: Mapping[str, CheckOutcome], evidence: RunEvidence | None = None
+    results: Mapping[str, CheckOutcome],
+    evidence: RunEvidence | None = None,
+    nearby_faults: Sequence[str] = (),
 ) -> list[str]:
     """Format a table of the checks with their verdicts and reasons, followed by the evidence.
 
-    Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Unless the
-    run passed, the evidence is limited to its performance, faults and caveats.
+    Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Without
+    -v, so is the evidence that the run's status does not depend on.
+
+    Args:
+        results: The outcome of each check, by name.
+        evidence: What the run exercised.
+        nearby_faults: A timeline of the violation. Without -v, it replaces the list of all faults.
     """
     repeated = _find_repeated_unknowns(results)
     rows = {
@@ -156,30 +170,41 @@ def format_checks(
         if name not in repeated and _is_worth_listing(name, check)
     }
     if evidence is not None:
-        shown = [finding for check in results.values() for finding in check.findings]
-        gaps = tuple(gap for gap in evidence.gaps if gap.to_finding() not in shown)
-        evidence = replace(evidence, gaps=gaps)
-        has_passed = bool(results) and not any(check.exit_code for check in results.values())
-        evidence_rows = (
-            describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
-        )
-        if evidence.role_changes and not has_passed:
-            changes = describe_role_changes(evidence.role_changes, brief=True)
-            evidence_rows = {"roles": changes, **evidence_rows}
-        if evidence.faults and not has_passed:
-            evidence_rows = {
-                "faults": describe_faults(evidence.faults, brief=True),
-                **evidence_rows,
-            }
-        if evidence.performance.phases:
-            evidence_rows.pop("operations", None)
-            table = summarize_performance(evidence.performance, evidence.operations)
-            evidence_rows = {"operations": table, **evidence_rows}
-        if startup := describe_long_startup(evidence.performance):
-            evidence_rows["operations"] = [*evidence_rows.get("operations", []), startup]
-        for label, lines in evidence_rows.items():
+        for label, lines in _select_evidence(results, evidence, nearby_faults).items():
             rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)
+
+
+def _select_evidence(
+    results: Mapping[str, CheckOutcome], evidence: RunEvidence, nearby_faults: Sequence[str]
+) -> dict[str, list[str]]:
+    """Return the lines of evidence for a summary, by label."""
+    shown = [finding for check in results.values() for finding in check.findings]
+    gaps = tuple(gap for gap in evidence.gaps if gap.to_finding() not in shown)
+    rows = describe_evidence(replace(evidence, gaps=gaps), brief=True)
+    if is_verbose():
+        if nearby_faults:
+            rows = {"timeline": list(nearby_faults), **rows}
+    else:
+        labels = _choose_brief_rows(results)
+        rows = {label: lines for label, lines in rows.items() if label in labels}
+        if nearby_faults:
+            rows["faults"] = list(nearby_faults)
+
+    performance = evidence.performance
+    if performance.phases and (is_verbose() or "limits" in results):
+        rows.pop("operations", None)
+        rows = {"operations": summarize_performance(performance, evidence.operations), **rows}
+    if "operations" in rows and (startup := describe_long_startup(performance)):
+        rows["operations"].append(startup)
+    return rows
+
+
+def _choose_brief_rows(results: Mapping[str, CheckOutcome]) -> Sequence[str]:
+    unexpected = {check.verdict for check in results.values() if check.exit_code != EXIT_OK}
+    if Verdict.INVALID in unexpected:
+        return _ROWS_OF_VIOLATION
+    return _ROWS_OF_NO_RESULT if unexpected or not results else _ROWS_OF_PASS
 
 
 def _is_worth_listing(name: str, check: CheckOutcome) -> bool:
@@ -283,6 +308,7 @@ def _list_files(run_dir: Path | None) -> dict[str, str]:
     failure_report = run_dir / FAILURE_REPORT_FILE
     render_hint = f"create it with `{format_report_command(run_dir)}`"
     return {
+        "Graph": str(find_first_plot(run_dir) or ""),
         "Report": str(report) if report.is_file() else render_hint,
         "Failure": str(failure_report) if failure_report.is_file() else "",
     }
@@ -349,10 +375,13 @@ def print_run_summary(
         echo(text + separator, color=STATUS_COLORS[outcome.exit_code])
 
 
-def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:
+def print_totals(
+    outcomes: Sequence[RunResult], paragraphs: Sequence[str], not_run: int = 0
+) -> None:
     """Print `paragraphs`, the runs' gaps, and then a line that counts the runs by status.
 
-    An example of that line is "13 runs: 12 passed, 1 unknown".
+    An example of that line is "13 runs: 12 passed, 1 unknown". `not_run` is the number of
+    further runs that were not started.
     """
     gaps = Counter(code for run in outcomes for code in {str(gap.code) for gap in run.gaps})
     for text in (*paragraphs, *describe_gap_counts(gaps)):
@@ -361,5 +390,7 @@ def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> No
     exit_codes = [outcome.exit_code for outcome in outcomes if not outcome.accepted_reason]
     if accepted_count := len(outcomes) - len(exit_codes):
         counts += f" ({pluralize(accepted_count, 'failure')} accepted)"
+    if not_run:
+        counts += f", {not_run:,} not run"
     color = STATUS_COLORS[combine_exit_codes(exit_codes)]
-    echo(f"{pluralize(len(outcomes), 'run')}: {counts}", color=color)
+    echo(f"{pluralize(len(outcomes) + not_run, 'run')}: {counts}", color=color)

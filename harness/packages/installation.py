@@ -128,8 +128,7 @@ class Installation:
         if self.read_manifest():
             self._verify_files()
             return
-        installers = dict(_INSTALLER_LIBRARIES[spec.source] for spec in self.specs)
-        require_libraries(f"installing {self}", installers, extra="versions")
+        self.require_installers()
         try:
             self.directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             with open(f"{self.directory}.lock", "a") as lock:
@@ -138,6 +137,11 @@ class Installation:
                     self._install_from_scratch(lock.fileno())
         except OSError as error:
             raise self._make_error(f"{error}; {_OTHER_CACHE_HINT}") from None
+
+    def require_installers(self) -> None:
+        """Raise InfrastructureError if a library that installs these packages is missing."""
+        installers = dict(_INSTALLER_LIBRARIES[spec.source] for spec in self.specs)
+        require_libraries(f"installing {self}", installers, extra="versions")
 
     def __str__(self) -> str:
         return ", ".join(map(str, self.specs))

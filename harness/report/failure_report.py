@@ -19,9 +19,7 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
     FaultInterval,
-    NemesisEvent,
     find_fault_intervals,
-    nemesis_events,
     unavailable_nodes,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
@@ -30,7 +28,6 @@ from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.contracts.checker import Anomaly, Verdict, format_log_excerpts
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
@@ -49,8 +46,12 @@ from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
+from weaklink.harness.report.failure_faults import (
+    ReportedFault,
+    find_failure_time,
+    list_faults_until,
+)
 from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
-from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.html.environment import create_markdown_env
 from weaklink.harness.report.log_selection import select_lines_around, select_outage_lines
 from weaklink.harness.report.plots.swimlanes import (
@@ -138,15 +139,6 @@ class ReportedOperation(Struct, frozen=True):
     cluster_state: ReportedClusterState
 
 
-class ReportedFault(Struct, frozen=True):
-    """A fault, with the driver's evidence of its effect. `end` is None if it was never healed."""
-
-    description: str
-    start: Nanos
-    end: Nanos | None
-    evidence: str
-
-
 class ShrinkSummary(Struct, frozen=True):
     """The result of shrinking a run's plan.
 
@@ -227,19 +219,16 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     findings = failures[check].findings if failures else ()
     details = "\n".join([details, *format_log_excerpts(excerpts, details)])
     calls = index_calls(history, {*anomaly.counterexample, anomaly.violating_op}) if anomaly else {}
-    failure_time = (
-        excerpts[0].time if excerpts else _find_failure_time(anomaly, calls, findings, history)
-    )
+    failure_time = find_failure_time(anomaly, calls, findings, excerpts)
+    if failure_time is None:
+        failure_time = history.end_time
 
     faults = find_fault_intervals(history)
     recording = _load_failure_recording(run.directory, failures)
     steps = describe_ranked_steps(recording)
     divergence = recording.divergence
-    prior_faults = [fault for fault in faults if fault.onset <= failure_time]
-    fault_events = nemesis_events(history)
-    unconfirmed = _describe_unconfirmed_faults(fault_events, failure_time)
-    latest_faults = [_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]]
-    latest_faults = sorted(latest_faults + unconfirmed, key=lambda fault: fault.start)[-MAX_FAULTS:]
+    prior_faults = list_faults_until(history, failure_time)
+    latest_faults = prior_faults[-MAX_FAULTS:]
 
     run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
     remarks = [*filter(None, [run.warning]), *map(str, run.notes)]
@@ -281,7 +270,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
         else _build_cluster_state(history, faults, failure_time, failure_time),
         errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
         faults=tuple(latest_faults),
-        earlier_faults=len(prior_faults) + len(unconfirmed) - len(latest_faults),
+        earlier_faults=len(prior_faults) - len(latest_faults),
         steps=steps if anomaly or divergence or check == INVARIANTS_CHECK else (),
         divergence=divergence,
         logs=log_lines,
@@ -384,25 +373,6 @@ def _list_failure_fields(
         return [run.error.fields]
     findings = [finding for outcome in run.outcomes.values() for finding in outcome.findings]
     return [finding.details for finding in (*main_findings, *findings)]
-
-
-def _find_failure_time(
-    anomaly: Anomaly | None,
-    calls: Mapping[int, Call],
-    findings: Sequence[Finding],
-    history: History,
-) -> Nanos:
-    """Return when the failure became visible, or the end of the history if that is not known.
-
-    The time comes from the anomaly's violating operation, which is looked up in `calls` by history
-    index, or from the first of `findings`.
-    """
-    times = [
-        time for finding in findings[:1] if isinstance(time := finding.details.get("time_ns"), int)
-    ]
-    if anomaly is not None and anomaly.violating_op in calls:
-        times += [calls[anomaly.violating_op].end_time, anomaly.plot_until or 0]
-    return max(times, default=history.end_time)
 
 
 def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
@@ -605,41 +575,6 @@ def _summarize_errors(history: History) -> tuple[str, ...]:
             :MAX_ERRORS
         ]
     )
-
-
-def _describe_fault(fault: FaultInterval, fault_events: Sequence[NemesisEvent]) -> ReportedFault:
-    """Describe a fault, with the evidence recorded by its start and end operations."""
-    evidence: dict[str, Any] = {}
-    label = fault.label
-    for event in fault_events:
-        is_same_fault = event.package == fault.package and find_fault_kind(
-            event.f
-        ) is find_fault_kind(fault.f)
-        if is_same_fault and event.completed_at in (fault.start, fault.end):
-            evidence |= event.evidence
-            label += f", when {event.trigger}{event.hold}" if event.trigger else ""
-    return ReportedFault(
-        sanitize_line(label),
-        fault.start,
-        fault.end if fault.ended else None,
-        format_evidence(evidence),
-    )
-
-
-def _describe_unconfirmed_faults(
-    fault_events: Sequence[NemesisEvent], failure_time: Nanos
-) -> list[ReportedFault]:
-    """Describe the requests with an unknown outcome, such as one that crashed its node."""
-    return [
-        ReportedFault(
-            sanitize_line(f"{event.name} with an unknown outcome ({event.reason})"),
-            event.invoked_at,
-            event.completed_at,
-            "",
-        )
-        for event in fault_events
-        if event.is_unconfirmed and event.invoked_at <= failure_time
-    ]
 
 
 # Rendering as Markdown

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -15,9 +15,6 @@ from weaklink.harness.history.formatting import format_time, format_unquoted, sa
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.store.run_result import CheckOutcome
-
-if TYPE_CHECKING:
-    pass
 
 MAX_OUTAGES_PER_FAULT = 4  # Operation types listed in a fault's row.
 
@@ -121,6 +118,8 @@ def build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str
 def _format_counter(name: str, value: Any) -> str:
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {format_duration(value * MS)}"
+    if " " in name and isinstance(value, int):  # It counts the occurrences of a value.
+        return f"{name} (once)" if value == 1 else f"{name} ({value:,} times)"
     return f"{name} {format_unquoted(value, 60)}"
 
 
@@ -129,6 +128,8 @@ def format_evidence(evidence: Mapping[str, Any]) -> str:
 
     >>> format_evidence({"dropped": 214, "moved_ms": 3443})
     'dropped 214, moved 3.443 s'
+    >>> format_evidence({"exit 0": 1, "signal 6": 3})
+    'exit 0 (once), signal 6 (3 times)'
     """
     parts = []
     for name, value in evidence.items():

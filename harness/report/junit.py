@@ -14,6 +14,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.evidence import describe_evidence
 from weaklink.harness.report.warnings import explain_outcome, order_failures_first
 from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
@@ -27,8 +28,9 @@ class JUnitTest(NamedTuple):
     """A test that has no run, such as a case for which a sweep had no time.
 
     Attributes:
-        tag: "failure", "error" or "skipped", or "" if the test passed. The later fields are the
-            contents of that element.
+        tag: "failure", "error" or "skipped", or "" if the test passed. `type`, `message` and `text`
+            are the contents of that element.
+        suite: The name of its suite. "" selects the last one.
     """
 
     name: str
@@ -36,12 +38,25 @@ class JUnitTest(NamedTuple):
     type: str
     message: str
     text: str
+    suite: str = ""
 
 
 def make_gap_test(gap: Gap) -> JUnitTest:
     """Return the test for a gap of a whole search. It is an error unless the gap is accepted."""
     tag = "skipped" if gap.is_accepted else "error"
     return JUnitTest(f"gap: {gap.message}", tag, gap.code, str(gap), gap.advice)
+
+
+def make_not_run_test(plan: Plan) -> JUnitTest:
+    """Return the skipped test for a run that --fail-fast has kept from starting."""
+    name = _name_run(plan.seed, plan.driver, plan.cell_labels)
+    message = "not run, because an earlier run did not pass (--fail-fast)"
+    return JUnitTest(name, "skipped", "not run", message, "", suite=plan.name)
+
+
+def _name_run(seed: int, driver: str, cell: Mapping[str, str]) -> str:
+    name = f"seed {seed} ({driver})"
+    return _sanitize_xml(f"{format_cell(cell)}, {name}") if cell else name
 
 
 def write_junit_xml(
@@ -55,7 +70,7 @@ def write_junit_xml(
     An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
     different types. Accepted failures, and runs whose exit code is in `skipped_exit_codes`, are
     marked as skipped. The evidence of a run is its `system-out`, and each disabled check and gap is
-    also a property. `extra_tests` are added to the last suite.
+    also a property. `extra_tests` follow the runs.
 
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
@@ -67,9 +82,8 @@ def write_junit_xml(
             root, "testsuite", _count_results(runs, skipped_exit_codes), name=plan
         )
         # The runs of a sweep share one seed, and differ in their titles.
-        shows_titles = len({run.title for run in runs}) > 1 or (
-            bool(extra_tests) and len(runs) == 1
-        )
+        has_other_cases = any(not test.suite for test in extra_tests)
+        shows_titles = len({run.title for run in runs}) > 1 or (has_other_cases and len(runs) == 1)
         for run in runs:
             suite.append(case := _build_test_case(run, skipped_exit_codes))
             if shows_titles and not run.cell:
@@ -112,10 +126,13 @@ def _save_report(path: Path, root: xml.Element) -> None:
 
 
 def _add_test(root: xml.Element, test: JUnitTest) -> None:
-    if len(root) == 0:
-        xml.SubElement(root, "testsuite", _count_results([], ()), name="weaklink")
-    suite = root[-1]
-    name, tag, kind, message, text = map(_sanitize_xml, test)
+    name, tag, kind, message, text, suite_name = map(_sanitize_xml, test)
+    suites = [suite for suite in root if suite_name in ("", suite.get("name"))]
+    if suites:
+        suite = suites[-1]
+    else:
+        totals_so_far = _count_results([], ())
+        suite = xml.SubElement(root, "testsuite", totals_so_far, name=suite_name or "weaklink")
     case = xml.SubElement(suite, "testcase", classname=suite.attrib["name"], name=name, time="0")
     totals = ["tests"]
     if tag:
@@ -155,9 +172,7 @@ def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml
 
     The run is marked as skipped if its exit code is in `skipped_exit_codes`.
     """
-    name = f"seed {run.seed} ({run.driver})"
-    if run.cell:
-        name = _sanitize_xml(f"{format_cell(run.cell)}, {name}")
+    name = _name_run(run.seed, run.driver, run.cell)
     case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
     caveats = [("disabled", str(check)) for check in run.evidence.disabled]
     caveats += [("gap", str(gap)) for gap in run.gaps]

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.executors.execution import (
@@ -74,18 +76,26 @@ def run_in_parallel(
     *,
     on_result: Callable[[RunResult, Plan], None],
     on_progress: Callable[[int, int], None],
+    fail_fast: bool = False,
 ) -> None:
     """Run each plan once in `jobs` workers.
 
     `on_result` is called in the order of `plans`. After an interrupt, it is also called for the
     runs that finished out of order. `on_progress` gets the number of finished runs and the total.
+
+    With `fail_fast`, no run starts after one has not passed, but those in progress finish. The
+    results are then those of the first plans.
     """
     finished: dict[int, RunResult] = {}
     reported = 0
+    is_stopping = False
     execute = partial(run_with_overrides, overrides)
+    pending = takewhile(lambda _: not is_stopping, plans)
     try:
-        for index, plan, outcome in executor.imap_unordered(execute, plans, jobs, run_timeout):
+        for index, plan, outcome in executor.imap_unordered(execute, pending, jobs, run_timeout):
             finished[index] = as_run_result(outcome, plan, format_repro_command(plan, overrides))
+            if fail_fast and finished[index].exit_code != EXIT_OK:
+                is_stopping = True
             while reported in finished:
                 on_result(finished[reported], plans[reported])
                 reported += 1

@@ -62,11 +62,12 @@ def describe_search_space(plans: Sequence[Plan]) -> Iterator[str]:
 
 
 def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
-    """Return a line for each reason why a server never gets some faults, for the final summary.
+    """Return a line for each reason why a system never gets some faults, for the final summary.
 
     The guarantees of one system count together, as do the cells of a matrix.
     """
-    servers = [base for base in map(ResolvedPlan, plans) if isinstance(base.system, ExternalSystem)]
+    bases = list(map(ResolvedPlan, plans))
+    servers = [base for base in bases if isinstance(base.system, ExternalSystem)]
     searched = {(base.plan.path, name) for base in servers for name in list_searched_faults(base)}
     names_by_reason: dict[str, dict[str, None]] = {}
     for base in servers:
@@ -79,6 +80,14 @@ def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
                 if (base.plan.path, name) not in searched and _is_supported(base, name):
                     reason = _NO_POWER_FAILURES if name == "lose-unsynced" else _NOT_DECLARED
                     names_by_reason.setdefault(reason, {})[name] = None
+    state_machines = [base for base in bases if base not in servers]
+    tolerated = {
+        name for base in state_machines for name in base.system.capabilities.tolerated_faults
+    }
+    for base in state_machines:
+        for name, reason in base.system.capabilities.excluded_faults.items():
+            if name not in tolerated:
+                names_by_reason.setdefault(reason, {})[name] = None
     return [
         f"not tested: {', '.join(names)}. {reason}" for reason, names in names_by_reason.items()
     ]
@@ -90,12 +99,15 @@ def describe_unreached(
     used_sizes: Collection[int],
     varied_settings: Collection[str],
 ) -> list[str]:
-    """Return lines that name the faults, sizes and settings of live servers that no run had."""
+    """Return lines that name the faults, and live servers' sizes and settings, that no run had."""
     faults: list[str] = []
     sizes: set[int] = set()
     settings: list[str] = []
     for base in map(ResolvedPlan, plans):
-        if isinstance(base.system, ExternalSystem) and not base.plan.driver.deterministic:
+        if not isinstance(base.system, ExternalSystem):
+            tolerated = base.system.capabilities.tolerated_faults
+            faults += [name for name in tolerated if name not in applied_faults]
+        elif not base.plan.driver.deterministic:
             faults += [name for name in list_searched_faults(base) if name not in applied_faults]
             sizes.update(size for size in list_cluster_sizes(base) if size not in used_sizes)
             settings += [name for name in find_safe_settings(base) if name not in varied_settings]

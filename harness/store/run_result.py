@@ -165,6 +165,8 @@ class RunResult(Struct, frozen=True):
         accepted_reason: Why this failed run does not fail `chaos` or `fuzz`, or "".
         cell: The value of each dimension, if the run was part of a matrix.
         time_use: Where the wall time went, if the run was live and had no error.
+        nearby_faults: The lines of a timeline of the main violation and the faults near it. They
+            are not saved.
     """
 
     plan: str
@@ -198,6 +200,7 @@ class RunResult(Struct, frozen=True):
     time_use: TimeUse | None = None
     file_kinds: FileKinds = FileKinds()
     recovery_times: RecoveryTimes = RecoveryTimes()
+    nearby_faults: tuple[str, ...] = ()
 
     def find_section(self, section_type: type[SectionT]) -> SectionT | None:
         """Return the section of this type, or None if the result has none."""

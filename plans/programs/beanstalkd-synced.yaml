@@ -1,6 +1,7 @@
 title: beanstalkd with synced writes loses no jobs in a power failure
 description: >
   Like beanstalkd-unsynced, but with `-f0`, so each job is synced before it is acknowledged.
+  From Debian: beanstalkd.
 system:
   command: [beanstalkd, -l, "{address}", -p, "{client}", -b, "{data}", -f0]
   client:

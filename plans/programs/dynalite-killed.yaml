@@ -1,6 +1,7 @@
 title: dynalite loses no acknowledged writes when it is killed
 description: >
   Like dynalite-unsynced, but only the process is killed, so unsynced data survives.
+  From npm: dynalite.
 system:
   command: [dynalite, --host, "{address}", --port, "{client}", --path, "{data}"]
   timeout: 3s

@@ -1,6 +1,7 @@
 title: json-server is linearizable under pauses
 description: >
   Like json-server-unsynced, but the server is only paused.
+  From npm: json-server@0.17.4.
 system:
   command: [sh, -c, "test -s {data}/db.json || cp first.json {data}/db.json;
     exec json-server --quiet --host {address} --port {client} {data}/db.json"]

@@ -1,6 +1,7 @@
 title: MariaDB with default settings loses nothing in a power failure
 description: >
   Like mariadb-unsynced, but with the default of `innodb_flush_log_at_trx_commit = 1`.
+  From Debian: mariadb-server.
 system:
   command: [sh, -c, "test -d {data}/mysql || mariadb-install-db --datadir={data} --skip-test-db
     --auth-root-authentication-method=normal; exec mariadbd --datadir={data} --socket=../socket --pid-file=$PWD/pid

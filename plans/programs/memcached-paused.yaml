@@ -1,6 +1,7 @@
 title: memcached is linearizable under pauses
 description: >
   Like memcached-killed, but the server is only paused. No read is stale.
+  From Debian: memcached.
 system:
   command: [memcached, -l, "{address}", -p, "{client}"]
   run_as_non_root: true

@@ -1,6 +1,7 @@
 title: PouchDB Server loses no acknowledged writes when it is killed
 description: >
   Like pouchdb-unsynced, but only the process is killed, so unsynced data survives.
+  From npm: pouchdb-server.
 system:
   command: [pouchdb-server, --host, "{address}", --port, "{client}", --dir, "{data}"]
   timeout: 3s

@@ -2,6 +2,7 @@ title: PySyncObj's dictionaries are linearizable if each read follows a write
 description: >
   Like pysyncobj-local-reads, but each read first commits a write through the log, so its result
   cannot be stale.
+  From Debian: python3-pysyncobj.
 system:
   command: [/usr/bin/python3, store.py, "{address}:{peer}", "{address}", "{client}", "{each_peer}"]
   files:

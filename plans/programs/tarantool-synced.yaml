@@ -1,6 +1,7 @@
 title: Tarantool with a synced log loses nothing in a power failure
 description: >
   Like tarantool-unsynced, but with `wal_mode = 'fsync'`.
+  From Debian: tarantool.
 system:
   command: [tarantool, store.lua, "{address}", "{client}", "{data}"]
   files:

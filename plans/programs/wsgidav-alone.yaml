@@ -1,6 +1,7 @@
 title: WsgiDAV is linearizable with a single client
 description: >
   Like wsgidav-shared, but with a single client.
+  From PyPI: wsgidav cheroot.
 system:
   command: [wsgidav, "--host={address}", "--port={client}", "--root={data}", --auth=anonymous, --no-config, -q]
   timeout: 3s

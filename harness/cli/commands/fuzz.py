@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from collections.abc import Collection, Mapping, Sequence
-from functools import partial
 from itertools import groupby
 
 from msgspec.structs import replace
@@ -13,10 +13,12 @@ from weaklink.harness.analysis.event_coverage import EventCoverage
 from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.base.log import is_verbose
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
+from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.runner.reproduction.repro_command import (
@@ -34,6 +36,7 @@ from weaklink.harness.search.events import (
     CampaignProgress,
     CampaignStarted,
     FailureFound,
+    Search,
     SearchEvent,
     SearchFinished,
     SearchNotice,
@@ -50,12 +53,23 @@ MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for u
 
 def run_chaos(names: Sequence[str], options: CampaignOptions) -> int:
     """Run the plans in rotation with new seeds, print the findings, and return the exit code."""
-    return run_search(chaos_search(names, options), partial(print_event, options)).exit_code
+    return _run_and_print(chaos_search(names, options), options)
 
 
 def run_fuzz(names: Sequence[str], options: CampaignOptions) -> int:
     """Run randomly generated plans, print the findings, and return the exit code."""
-    return run_search(fuzz_search(names, options), partial(print_event, options)).exit_code
+    return _run_and_print(fuzz_search(names, options), options)
+
+
+def _run_and_print(search: Search[CampaignResult], options: CampaignOptions) -> int:
+    timer = LineTimer()
+
+    def on_event(event: SearchEvent) -> None:
+        is_progress_in_pipe = isinstance(event, CampaignProgress) and not sys.stderr.isatty()
+        if not is_progress_in_pipe or timer.restart_if_due():
+            print_event(options, event)
+
+    return run_search(search, on_event).exit_code
 
 
 def print_event(options: CampaignOptions, event: SearchEvent) -> None:
@@ -92,25 +106,14 @@ def _print_result(result: CampaignResult) -> None:
     for matrix in result.matrices:
         print_matrix_summary(matrix)
     retried = set(result.retried) - result.accepted.keys()
-    paragraphs = _format_failure_groups(result.triage, result.failures, retried)
+    paragraphs = _format_statistics(result) if is_verbose() else []
+    paragraphs += _format_failure_groups(result.triage, result.failures, retried)
     paragraphs += map(_format_accepted_runs, result.accepted.values())
     for entry in result.triage.obsolete_acceptances:
         heading = f"obsolete acceptance: {sanitize_line(entry.signature)}"
         paragraphs.append(format_block(heading, [sanitize_line(entry.advice)]) + "\n")
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
-    for system, coverage in result.event_coverage.items():
-        paragraphs.append(_format_event_coverage(system, coverage))
-    for system, times in result.recovery_times.items():
-        paragraphs.append(f"recovery of {system}, which paces the faults: {times.describe()}")
-    if result.fault_runs:
-        counts = ", ".join(f"{name} {count:,}" for name, count in result.fault_runs.items())
-        paragraphs.append(f"runs with each fault: {counts}")
-    if result.missing_fault_pairs is not None:
-        paragraphs.append(_format_missing_pairs(result.missing_fault_pairs))
-    paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
-    if result.time_use:
-        paragraphs.append(result.time_use.describe())
-    paragraphs += result.untested
+    paragraphs += _format_untested(result)
     gaps = ["\n".join(gap.format_lines()) for gap in result.gaps]
     if result.exit_code == EXIT_FAILED:  # The output must not end with another verdict.
         summary.print_totals(result.runs, [*paragraphs, *gaps])
@@ -120,14 +123,48 @@ def _print_result(result: CampaignResult) -> None:
         echo(gap, color="yellow")
 
 
+def _format_statistics(result: CampaignResult) -> list[str]:
+    """Format what a campaign covered and where its time went, followed by a blank line."""
+    paragraphs = [
+        _format_event_coverage(system, coverage)
+        for system, coverage in result.event_coverage.items()
+    ]
+    for system, times in result.recovery_times.items():
+        paragraphs.append(f"recovery of {system}, which paces the faults: {times.describe()}")
+    if result.fault_runs:
+        counts = ", ".join(f"{name} {count:,}" for name, count in result.fault_runs.items())
+        paragraphs.append(f"runs with each fault: {counts}")
+    if result.missing_fault_pairs is not None:
+        paragraphs.append(_format_missing_pairs(result.missing_fault_pairs))
+    if result.time_use:
+        paragraphs.append(result.time_use.describe())
+    return [*paragraphs, ""] if paragraphs else []
+
+
+def _format_untested(result: CampaignResult) -> list[str]:
+    """Return a line for each kind of thing that no run of a campaign tested."""
+    lines = list(result.untested)
+    missed = []
+    if pairs := result.missing_fault_pairs:
+        missed.append(f"{pluralize(len(pairs), 'pair')} of faults at the same time")
+    for system, coverage in result.event_coverage.items():
+        if events := coverage.missed_events:
+            total = len(events) + len(coverage.hit_events)
+            missed.append(f"faults at {len(events):,} of the {total:,} events of {system}")
+    if missed:
+        lines.append(
+            f"not tested: {'; '.join(missed)}. A longer --max-time tries more, and -v has details."
+        )
+    return [*lines, *summary.format_uncovered_assertions(result.assertion_coverage)]
+
+
 def _format_failure_groups(
     triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
 ) -> list[str]:
     """Format a paragraph for each distinct failure, for the summary of a campaign.
 
     A campaign is one invocation of `fuzz` or `chaos`. A failure is included if it has just
-    occurred, if its saved plans were rerun, or if its status has just changed. The paths and
-    command of a failure's first run are omitted, because the campaign has already printed them.
+    occurred, if its saved plans were rerun, or if its status has just changed.
 
     Args:
         triage: All known failures. The paragraphs follow the order and wording of the triage page.
@@ -144,7 +181,6 @@ def _format_failure_groups(
             continue
 
         fields = {"History": group.explanation, "Issue": group.link}
-        is_printed = failed_runs is not None and group.reproduce == failed_runs.runs[0].reproduce
         if failed_runs and failed_runs.shrink_result:
             fields["Shrunk"] = failed_runs.shrink_result.summary
         elif failed_runs and (failed_runs.needs_shrinking or failed_runs.was_shrinking_tried):
@@ -155,14 +191,14 @@ def _format_failure_groups(
                 fields["Shrunk"] = (
                     f"no smaller failing plan was found; to try again, run `{command}`"
                 )
-        if failed_runs and not is_printed:
+        if failed_runs:
             fields |= {
+                "Graph": str(group.plot.with_suffix(".svg")) if group.plot else "",
                 "Report": str(group.report or group.run_dir or ""),
                 "Failure": str(group.failure_report or ""),
                 "Reproduce": group.reproduce,
             }
-        subject = "the failure above" if is_printed and len(failures) == 1 else group.summary
-        heading = f"{group.state}: {subject}"
+        heading = f"{group.state}: {group.summary}"
         paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
     return paragraphs
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import groupby
 from pathlib import Path
-from textwrap import indent
+from textwrap import indent, wrap
 
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.log import is_verbose
+from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
@@ -17,57 +19,85 @@ from weaklink.harness.plan.schema import NO_WORKLOAD, Plan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.component_names import list_component_names
 
+OVERVIEW_COMPONENTS = ("systems", "databases", "workloads", "faults")
+_OVERVIEW_FOOTER = """
+What each plan tests and needs: weaklink list WORD, such as craq, experiments or redis
+Other names: weaklink list checkers, models or workloads. Everything: weaklink list -v"""
+_DETAILS_FOOTER = """
+What a plan does, and where its programs come from: weaklink validate --explain NAME"""
+
 
 def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
     """Print plans, and the names of components such as systems and faults.
+
+    Without words or -v, print an overview that has only names.
 
     Args:
         directory: Where to look for plans. None means ./plans and the bundled plans.
         words: Print only what matches all of these, ignoring case.
     """
+    is_overview = not words and not is_verbose()
     lines = []
     for root in plan_loader.plan_search_roots() if directory is None else [directory]:
         plan_dirs = plan_loader.list_plan_directories(root)
         if not words and not any(map(plan_loader.list_plans_in, plan_dirs)):
             lines += [f"plans in {root}/:", "  none"]
         for plan_dir in plan_dirs:
-            lines += _format_plans(plan_dir, words)
+            if is_overview:
+                rows = _wrap_names([path.stem for path in plan_loader.list_plans_in(plan_dir)])
+            else:
+                rows = _describe_plans(plan_dir, root, words)
+            if rows:
+                lines += [f"plans in {plan_dir}/:", *(f"  {row}" for row in rows)]
     for kind, names in list_component_names():
+        if is_overview and kind not in OVERVIEW_COMPONENTS:
+            continue
         if matches := [name for name in names if _matches(f"{kind} {name}", words)]:
-            lines.append(f"{kind}: {', '.join(matches)}")
+            lines += _wrap_names(matches, heading=f"{kind}: ")
     if not lines:
-        echo(f"Nothing matches {' '.join(words)!r}. `weaklink list` shows everything.")
+        echo(f"Nothing matches {' '.join(words)!r}. `weaklink list` shows what there is.")
         return
     echo("\n".join(lines))
-    echo("To see what a plan does: weaklink validate --explain NAME")
-    echo("descriptions and options: docs/reference/")
+    echo(_OVERVIEW_FOOTER if is_overview else _DETAILS_FOOTER)
+
+
+def _wrap_names(names: Sequence[str], heading: str = "") -> list[str]:
+    return wrap(
+        heading + ", ".join(map(sanitize_line, names)),
+        TEXT_WIDTH,
+        subsequent_indent="  " if heading else "",
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
 
 
 def _matches(text: str, words: Sequence[str]) -> bool:
     return all(word.casefold() in text.casefold() for word in words)
 
 
-def _format_plans(directory: Path, words: Sequence[str]) -> list[str]:
-    """Return a heading and a line for each matching plan in a directory, or nothing."""
-    rows = []
+def _describe_plans(directory: Path, root: Path, words: Sequence[str]) -> list[str]:
+    """Return a line for each matching plan in a directory, and one for each need that is unmet."""
+    from weaklink.harness.runner.plans.plan_needs import list_unmet_needs  # Slow to import.
+
+    rows = {}
     for path in plan_loader.list_plans_in(directory):
+        name = str(path.relative_to(root).with_suffix(""))
         try:
             plan = read_plan(path)
             cells = expand_matrix(path) if plan.cell else []
         except PlanError as error:
             summary = f"invalid: {error.issues[0]}"
-            components = []
-        else:
-            detail = _format_matrix_size(len(cells)) if cells else _format_expectations(plan)
-            summary = f"{sanitize_line(plan.title) or plan.system.name}{detail}"
-            components = [spec.name for spec in (plan.system, plan.workload, *plan.nemesis)]
-            components += [selector.label for cell in cells for selector in cell.selectors]
-        if _matches(" ".join([path.stem, summary, *components]), words):
-            rows.append((path.stem, summary))
-    if not rows:
-        return []
-    width = max(len(name) for name, _ in rows)
-    return [f"plans in {directory}/:", *(f"  {name:<{width}}  {text}" for name, text in rows)]
+            if _matches(f"{name} {summary}", words):
+                rows[path.stem] = [summary]
+            continue
+        detail = _format_matrix_size(len(cells)) if cells else _format_expectations(plan)
+        summary = f"{sanitize_line(plan.title) or plan.system.name}{detail}"
+        components = [spec.name for spec in (plan.system, plan.workload, *plan.nemesis)]
+        components += [selector.label for cell in cells for selector in cell.selectors]
+        if _matches(" ".join([name, summary, *components]), words):
+            needs = [f"  {sanitize_line(need)}" for need in list_unmet_needs(plan)]
+            rows[path.stem] = [summary, *needs]
+    return format_rows(rows)
 
 
 def _format_matrix_size(cell_count: int) -> str:

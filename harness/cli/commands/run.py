@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict
@@ -18,6 +19,7 @@ from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
@@ -32,6 +34,8 @@ from weaklink.harness.runner.reproduction.replay import ReplaySetup, compare_his
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
+MAX_NOT_RUN_SHOWN = 10
+
 
 def run_plans(
     names: Sequence[str],
@@ -40,14 +44,16 @@ def run_plans(
     as_json: bool,
     junit_path: Path | None,
     executor: ExecutorConfig = LOCAL_EXECUTOR,
+    fail_fast: bool = False,
 ) -> int:
     """Run each plan `test_count` times with consecutive seeds, and return the exit code.
 
     If a plan runs more than once, its passing runs without an anomaly get a report only with
     `--plot`. The cells of a matrix share one summary. If the user interrupts, the completed runs
-    are still reported.
+    are still reported. With `fail_fast`, no run starts after one that did not pass.
     """
     outcomes: list[RunResult] = []
+    not_run: list[Plan] = []
     built = plan_loader.build_plans(names, overrides)
     plans = [entry.plan for entry in built]
     runs = list(executor.select_shard(list_runs(built)))
@@ -75,6 +81,7 @@ def run_plans(
                     jobs,
                     on_result=print_result,
                     on_progress=counter.update,
+                    fail_fast=fail_fast,
                 )
         else:
             for entry in runs:
@@ -82,18 +89,20 @@ def run_plans(
                     entry, overrides, as_json=as_json, more_follows=len(runs) > 1
                 )
                 record_result(outcome, as_plan(entry))
+                if fail_fast and outcome.exit_code != EXIT_OK:
+                    break
+        not_run += map(as_plan, runs[len(outcomes) :])
     finally:
         saved_matrices = matrices.save()
-        write_reports(outcomes, overrides.results_dir, junit_path)
+        write_reports(outcomes, overrides.results_dir, junit_path, not_run=not_run)
         if not as_json:
             for matrix in saved_matrices:
                 print_matrix_summary(matrix)
 
-    if not as_json and len(outcomes) > 1:
-        coverage_lines = summary.format_uncovered_assertions(
-            *(outcome.assertion_coverage for outcome in outcomes)
-        )
-        summary.print_totals(outcomes, [*_format_failed_runs(outcomes), *coverage_lines])
+    if as_json:
+        _print_not_run_as_json(not_run)
+    elif len(runs) > 1:
+        _print_totals(outcomes, not_run)
         if len(plans) > 1 and any(outcome.has_anomaly for outcome in outcomes):
             echo(f"Anomaly graphs: {overrides.results_dir / 'index.html'}")
     return combine_exit_codes([outcome.exit_code for outcome in outcomes])
@@ -216,10 +225,37 @@ def replay_run(replay: ReplaySetup) -> int:
     return exit_code
 
 
+def _print_totals(outcomes: Sequence[RunResult], not_run: Sequence[Plan]) -> None:
+    coverage_lines = summary.format_uncovered_assertions(
+        *(outcome.assertion_coverage for outcome in outcomes)
+    )
+    paragraphs = [*_format_failed_runs(outcomes), *_format_not_run(not_run), *coverage_lines]
+    summary.print_totals(outcomes, paragraphs, len(not_run))
+
+
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
     """Return one line for each run that did not pass, with the command that reproduces it."""
     failed = [outcome for outcome in outcomes if outcome.exit_code and not outcome.cell]
     return [f"{STATUS_LABELS[run.exit_code]}  {run.plan}: {run.reproduce}" for run in failed]
+
+
+def _format_not_run(plans: Sequence[Plan]) -> list[str]:
+    """Return a line that names the plans of the runs that --fail-fast has skipped, if any."""
+    if not plans:
+        return []
+    names = [
+        name if count == 1 else f"{name} ({count:,} runs)"
+        for name, count in Counter(plan.name for plan in plans).items()
+    ]
+    return [f"NOT RUN  {join_truncated(names, MAX_NOT_RUN_SHOWN)} (--fail-fast)"]
+
+
+def _print_not_run_as_json(plans: Sequence[Plan]) -> None:
+    for plan in plans:
+        document = {"plan": plan.name, "seed": plan.seed, "not_run": True, "exit_code": None}
+        if plan.cell:
+            document["cell"] = plan.cell_labels
+        echo_json(document)
 
 
 def serialize_run(

@@ -299,8 +299,8 @@ def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
     "words",
     nargs=-1,
     metavar="[WORD...]",
-    help="List only what contains all these words. A plan matches by its name, title, system, "
-    "workload and faults.",
+    help="List only what contains all these words. A plan matches by its name, directory, title, "
+    "system, workload and faults.",
 )
 @click.option(
     "--plans",
@@ -309,7 +309,11 @@ def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
     help="List the plans in this directory. Default: ./plans and the bundled plans.",
 )
 def list_command(words: tuple[str, ...], plans: Path | None) -> int:
-    """List the plans, systems, workloads, faults, checkers and models."""
+    """List the plans, systems, workloads, faults, checkers and models.
+
+    Without words, list only the names of plans, systems, workloads and faults. With words or -v,
+    also say what each plan tests, and what it needs that this machine lacks.
+    """
     from weaklink.harness.cli.commands import list_plans
 
     list_plans.list_all(plans, words)

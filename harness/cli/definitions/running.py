@@ -52,6 +52,11 @@ _record_option = click.option(
     metavar="INTEGER",
     help="Number of runs of each plan, with consecutive seeds. Default: from the plan.",
 )
+@click.option(
+    "--fail-fast",
+    is_flag=True,
+    help="Start no more runs after one that does not pass. Those in progress still finish.",
+)
 @set_option
 @matrix_option
 @accept_gap_option
@@ -80,6 +85,7 @@ def run(
     seed: int | None,
     time_limit: str | None,
     test_count: int | None,
+    fail_fast: bool,
     set_: tuple[str, ...],
     matrix: tuple[str, ...],
     accept_gap: tuple[str, ...],
@@ -121,6 +127,7 @@ def run(
         unused = {
             "--time-limit": time_limit,
             "--test-count": test_count,
+            "--fail-fast": fail_fast,
             "--shard": shard,
             "--dask-scheduler": dask_scheduler,
             "--plot": plot,
@@ -137,26 +144,8 @@ def run(
         as_json=json,
         junit_path=junit_xml,
         executor=ExecutorConfig(jobs, shard, dask_scheduler),
+        fail_fast=fail_fast,
     )
-
-
-@define_command("weaklink demo", "weaklink demo redis-failover")
-@argument(
-    "name",
-    default="",
-    metavar="[NAME]",
-    help="The name of a demo or a database. Omit it to list all demos.",
-)
-@results_dir_option
-def demo(name: str, results_dir: Path) -> int:
-    """Reproduce a known anomaly in a real database.
-
-    The database is installed into your cache if necessary.
-    """
-    from weaklink.harness.cli.commands import demo as commands
-    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-
-    return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
 
 
 @define_command("weaklink replay latest")

@@ -82,18 +82,39 @@ async def check_programs(
 
     for host, service, requirement in dict.fromkeys(requirements):
         if not await host.call(capability_probe.is_installed, requirement.name):
-            kind = "file" if requirement.name.startswith("/") else "program"
-            message = f"system {service.name!r} needs the {kind} {requirement.name}"
-            if service.can_install_server and not isinstance(host, RemoteHost):
-                message += ". Set its option `version` to have it installed, or install it yourself"
-            hint = _suggest_installation(requirement, host)
+            is_remote = isinstance(host, RemoteHost)
+            message = _describe_missing(requirement, service, is_remote=is_remote)
             raise InfrastructureError(
-                f"{host.name}: {message}{hint}",
+                f"{host.name}: {message}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 host=host.name,
                 program=requirement.name,
             )
         _warn_about_machine_program(requirement.name, service)
+
+
+def describe_missing_local_programs(service: ExternalSystem) -> list[str]:
+    """Describe each program or file of a service that this machine lacks, and how to get it.
+
+    A service with packages has none, because its run installs them.
+    """
+    if service.node_settings.packages:
+        return []
+    return [
+        _describe_missing(requirement, service, is_remote=False)
+        for requirement in service.node_settings.requirements
+        if not capability_probe.is_installed(requirement.name)
+    ]
+
+
+def _describe_missing(
+    requirement: HostRequirement, service: ExternalSystem, *, is_remote: bool
+) -> str:
+    kind = "file" if requirement.name.startswith("/") else "program"
+    message = f"system {service.name!r} needs the {kind} {requirement.name}"
+    if service.can_install_server and not is_remote:
+        message += ". Set its option `version` to have it installed, or install it yourself"
+    return f"{message}: {_suggest_installation(requirement, is_remote=is_remote)}"
 
 
 def _is_in_packages(requirement: HostRequirement, service: ExternalSystem) -> bool:
@@ -131,14 +152,15 @@ def _is_uploaded(path: str, service: ExternalSystem) -> bool:
     return os.path.normpath(path) in service.node_settings.uploads
 
 
-def _suggest_installation(requirement: HostRequirement, host: Host) -> str:
-    """Return the end of an error message, which says how to meet a requirement, or ""."""
-    if requirement.conda and not (requirement.package or requirement.pypi):
-        return f": {conda_install_command(requirement.conda)}"
+def _suggest_installation(requirement: HostRequirement, *, is_remote: bool) -> str:
     if requirement.package:
-        return f": {apt_install_command(requirement.package)}"
-    if not isinstance(host, RemoteHost):
-        return f": {pip_install_command(requirement.pypi)}" if requirement.pypi else ""
+        return apt_install_command(requirement.package)
+    if requirement.pypi and is_remote:
+        return f"install it on the host, for example from the Python package {requirement.pypi}"
     if requirement.pypi:
-        return f": install it on the host, for example from the Python package {requirement.pypi}"
-    return ": install it on the host, or name it by a relative path to upload it"
+        return pip_install_command(requirement.pypi)
+    if requirement.conda:
+        return conda_install_command(requirement.conda)
+    if is_remote:
+        return "install it on the host, or name it by a relative path to upload it"
+    return "install it, or correct its name in the plan"

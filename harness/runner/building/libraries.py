@@ -25,13 +25,18 @@ def prepare_dependencies(plan: Plan, systems: Sequence[System]) -> RunPackages:
         UserError: If a package or a version does not exist.
         InfrastructureError: If an installation fails, or a library is missing.
     """
-    for section in plan.sections:
-        section.require_libraries(plan, systems[0])
-    if not isinstance(plan.hosts, str) and not plan.driver.deterministic:
-        require_ssh_libraries()
+    require_plan_libraries(plan, systems[0])
     packages = RunPackages(systems)
     packages.install()
     return packages
+
+
+def require_plan_libraries(plan: Plan, system: System) -> None:
+    """Raise InfrastructureError if the plan's sections or hosts need an extra that is missing."""
+    for section in plan.sections:
+        section.require_libraries(plan, system)
+    if not isinstance(plan.hosts, str) and not plan.driver.deterministic:
+        require_ssh_libraries()
 
 
 def require_ssh_libraries() -> None:

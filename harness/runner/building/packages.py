@@ -54,12 +54,22 @@ class RunPackages:
             UserError: If a package or a version does not exist.
             InfrastructureError: If an installation fails, or a client library is missing.
         """
+        self.require_client_libraries()
+        for installation in self._installations:
+            installation.install()
+
+    def require_client_libraries(self) -> None:
+        """Raise InfrastructureError if a system without packages lacks its client library."""
         for service in self._services:
             library = service.client_settings.library
             if library and not (service.node_settings.packages or service.client_settings.packages):
                 require_libraries(f"system {service.name!r}", {library.module: library.package})
+
+    def require_installers(self) -> None:
+        """Raise InfrastructureError if the cache lacks packages that nothing here can install."""
         for installation in self._installations:
-            installation.install()
+            if not installation.read_manifest():
+                installation.require_installers()
 
     def activate(self) -> None:
         """Let this process import the client libraries, or raise LibraryConflictError."""

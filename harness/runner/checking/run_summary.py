@@ -23,6 +23,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.extensions import get_report_extension
+from weaklink.harness.report.failure_faults import describe_faults_near_violation
 from weaklink.harness.report.warnings import (
     warn_delayed_faults,
     warn_duplicate_deliveries,
@@ -113,6 +114,7 @@ def build_run_result(
         stop_reason=run.alarm.description if run.alarm else run.driver_result.stop_reason,
         fault_overlaps=find_overlapping_faults(faults, fault_names),
         recovery_times=recovery_times,
+        nearby_faults=describe_faults_near_violation(history, check_results, outcomes),
         trigger_hits=find_trigger_hits(plan, history, faults, system),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=replace(evidence, performance=measure_run(run)),

@@ -80,7 +80,6 @@ SHIMS = _apt_package("shims", "gcc", "libc6-dev")
 DRIVERS_GROUP = "Drivers and hosts"
 FAULTS_GROUP = "Faults"
 DATABASES_GROUP = "Real databases"
-VERSIONS_FEATURE = "version and packages"
 
 HOST_FEATURES = (
     HostFeature(DRIVERS_GROUP, "driver: sim", controller_only=True),
@@ -158,7 +157,7 @@ HOST_FEATURES = (
     ),
     HostFeature(
         DATABASES_GROUP,
-        VERSIONS_FEATURE,
+        "version and packages",
         (_pip_package("py-rattler", "py-rattler"), _pip_package("pip", "pip")),
         controller_only=True,
         fallback="plans can use only the servers that this machine has",

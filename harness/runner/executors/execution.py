@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.cpu_count import available_cpus
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
     ErrorInfo,
     HistoryError,
@@ -219,7 +220,8 @@ def _point_to_log(error: ErrorInfo, traceback_path: Path | None) -> tuple[RunNot
     """
     if program_log := error.fields.get("log_path"):
         return (RunNote(NoteCode.TRACEBACK_SAVED, f"the program's full log is in {program_log}"),)
-    if traceback_path is None or "log_tail" in error.fields:
+    is_explained = "log_tail" in error.fields or error.code == ErrorCode.DEPENDENCY_MISSING
+    if traceback_path is None or is_explained:
         return ()
     return (RunNote(NoteCode.TRACEBACK_SAVED, f"the traceback is in {traceback_path}"),)
 

@@ -11,7 +11,7 @@ from weaklink.checker.lookup import list_model_names
 def list_component_names() -> Iterable[tuple[str, list[str]]]:
     """Yield a category, such as "systems" or "faults", with the names available in it."""
     yield "systems", list(systems.REGISTRY)
-    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
+    yield "databases", list(systems.EXTERNAL_SYSTEMS)
     yield "workloads", list(workloads.REGISTRY)
     yield "faults", list(nemesis.REGISTRY)
     yield "checkers", ["linearizable", *checker.REGISTRY]

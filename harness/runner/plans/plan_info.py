@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -82,10 +81,9 @@ def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
 
 def list_validation_notes(plan: Plan) -> Iterator[str]:
     """Yield the reasons why a plan that was loaded without errors may still fail to start."""
-    command = plan.system.options.get("command")
-    has_packages = plan.system.options.get("packages")
-    if command and not has_packages and shutil.which(str(command[0])) is None:
-        yield f"a run needs the program {command[0]}, which was not found"
+    from weaklink.harness.runner.plans.plan_needs import list_unmet_needs  # Slow to import.
+
+    yield from list_unmet_needs(plan)
     names = [component.name for component in (plan.system, plan.workload, *plan.nemesis)]
     for name in filter(is_import_path, (*names, *plan.checkers)):
         yield f"{name} and its options are validated only when the plan runs"

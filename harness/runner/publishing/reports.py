@@ -11,6 +11,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import is_quiet, log_warning
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.store.campaign_stats import describe_skipped_runs, list_run_directories
@@ -63,16 +64,18 @@ def write_reports(
     junit_path: Path | None,
     tolerated_exit_codes: Collection[int] = (),
     gaps: Sequence[Gap] = (),
+    not_run: Sequence[Plan] = (),
 ) -> None:
     """Write results/index.html, and the JUnit XML file if `junit_path` is given.
 
     Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file. `gaps` are
-    those of the runs as a whole.
+    those of the runs as a whole. `not_run` has the plan of each run that --fail-fast has skipped.
     """
     if any(note.code == NoteCode.RESULTS_NOT_SAVED for run in outcomes for note in run.notes):
         record_unsaved_results(results_dir)
     if junit_path is not None:
         tests = list(map(junit.make_gap_test, gaps)) if outcomes else []
+        tests += map(junit.make_not_run_test, not_run)
         junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes, tests)
     if outcomes:
         stamp_workflow_run(results_dir)

@@ -76,7 +76,9 @@ def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
     assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
     out = capsys.readouterr().out
-    assert "\nresolved: " in out and "The plan that showed this failure passes now." in out
+    assert "\nnot seen: " in out and "The plan that showed this failure passes now." in out
+    assert main(["chaos", "split.yaml", "--max-time", "20s"]) == 0
+    assert "\nresolved: " in capsys.readouterr().out
 
 
 def test_passing_runs_are_counted_but_leave_no_directory(capsys: Output) -> None:
@@ -181,7 +183,8 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
     def interrupt(execute: Any, tasks: Any, jobs: int, timeout_s: Any) -> Iterator[Any]:
-        yield 1, tasks[1], execute(tasks[1])
+        _, second = tasks
+        yield 1, second, execute(second)
         raise KeyboardInterrupt
 
     monkeypatch.setattr("weaklink.harness.runner.executors.process_pool.poll_unordered", interrupt)
@@ -282,6 +285,7 @@ def test_progress_line_is_not_printed_just_before_the_totals(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
     monkeypatch.setattr(campaign, "PROGRESS_INTERVAL_S", 0)
+    monkeypatch.setattr("weaklink.harness.cli.progress.LINE_INTERVAL_S", 0)
     assert main(["chaos", "good.yaml", "--max-time", "0.1s"]) == 0
     assert "runs so far" not in capsys.readouterr().err
 

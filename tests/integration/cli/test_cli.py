@@ -586,8 +586,10 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     assert code == 1
     (signature,) = json.loads(Path("results/failures.json").read_text())
     assert signature not in first + second + Path("results/index.html").read_text()
-    assert "\nnew: the failure above\n" in first and "\nongoing: the failure above\n" in second
-    assert first.count("Reproduce:") == second.count("Reproduce:") == 1
+    assert "Reproduce: weaklink run plans/split.yaml" in first.partition("\nnew: Stale read")[2]
+    assert (
+        "Reproduce: weaklink run plans/split.yaml" in second.partition("\nongoing: Stale read")[2]
+    )
     assert "\n  History:   Seen in 1 run in the latest session, and in 2 since " in second
     assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1" in first
     assert len(list(Path("results/split").glob("2*/history.jsonl"))) == 2
@@ -947,20 +949,20 @@ def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
 
 def test_list_shows_plans_and_components(capsys: Output) -> None:
     Path("plans/wrong.yaml").write_text("rate: fast")
-    assert main(["list"]) == 0
+    assert main(["list", "-v"]) == 0
     out = capsys.readouterr().out
     assert "  toy    A toy\n" in out
     assert "  wrong  invalid: plans/wrong.yaml:1: " in out
     for name in ("zookeeper", "cas-register", "partition", "linearizable", "kv-append"):
         assert name in out
-    assert f"which are installed): {', '.join(EXTERNAL_SYSTEMS)}\n" in out
+    assert f"databases: {', '.join(EXTERNAL_SYSTEMS)} " in " ".join(out.split())
 
 
 def test_plans_in_subdirectories_are_listed_and_found_by_name(capsys: Output) -> None:
     Path("plans/recipes").mkdir()
     tiny = Path("plans/toy.yaml").read_text().replace("A toy", "Tiny")
     Path("plans/recipes/tiny.yaml").write_text(tiny)
-    assert main(["list"]) == 0
+    assert main(["list", "recipes"]) == 0
     assert "plans in plans/recipes/:\n  tiny  Tiny\n" in capsys.readouterr().out
     for name in ("tiny", "recipes/tiny", "plans/recipes/tiny.yaml"):
         assert main(["validate", name]) == 0

@@ -42,7 +42,6 @@ CASES = {
     "accept": Case("good --reason harmless", "", EXIT_USAGE),  # It has not been searched.
     "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
     "check": Case("latest", "Stale read", EXIT_FAILED),
-    "demo": Case("", "redis-failover"),
     "doctor": Case("", "compiled kernels"),
     "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
     "github": Case("", "Stale read"),

@@ -20,6 +20,7 @@ NOT_FINISHED = "The search did not finish"
 # Runs a command that sends itself a signal once its first run is saved.
 STOPPED_SEARCH = """
 import signal, sys
+from weaklink.harness.cli import progress
 from weaklink.harness.cli.commands import fuzz
 from weaklink.harness.cli.main import main
 from weaklink.harness.search import campaign
@@ -30,6 +31,7 @@ def stop(options, event):
 
 campaign.PROGRESS_INTERVAL_S = 0
 fuzz.print_event = stop
+progress.LINE_INTERVAL_S = 0
 sys.exit(main(sys.argv[2:]))
 """
 

@@ -106,7 +106,7 @@ def unload_user_module() -> None:
 
 def test_only_running_a_plan_imports_its_modules(saved_run: Path, capsys: Output) -> None:
     capsys.readouterr()
-    assert main(["validate", "own"]) == main(["list"]) == 0
+    assert main(["validate", "own"]) == main(["list", "own"]) == 0
     note = "Note: own_toy:Own and its options are validated only when the plan runs"
     assert note in capsys.readouterr().out
     assert main(["check", str(saved_run)]) == main(["report", str(saved_run)]) == 0
@@ -303,7 +303,7 @@ def test_report_ignores_the_command_saved_in_results(
 def test_terminal_output_replaces_control_characters(capsys: Output) -> None:
     hostile_title = '"a\\e]0;x\\a b\\u202Ec\\nd"'
     Path("plans/own.yaml").write_text(PLAN.replace("With ${TOKEN}", hostile_title))
-    assert main(["list"]) == main(["validate", "own"]) == 0
+    assert main(["list", "own"]) == main(["validate", "own"]) == 0
     assert capsys.readouterr().out.count("a\ufffd]0;x\ufffd b\ufffdc d") == 2
     Path("\x1b[31m.jsonl").write_text("{")
     assert main(["check", "\x1b[31m.jsonl", "--model", "register"]) == 254

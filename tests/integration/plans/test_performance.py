@@ -166,7 +166,10 @@ def test_modeled_capacity_bounds_the_throughput_and_needs_no_warning() -> None:
     assert result.evidence.performance.phases[RunPhase.ALL].total.throughput <= 150
 
 
-def test_summary_names_the_node_that_used_the_most_service_time() -> None:
+def test_summary_names_the_node_that_used_the_most_service_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("weaklink.harness.base.log._verbose", True)
     result = run(
         workload={"name": "load", "read_ratio": 0},
         rate=50,
@@ -213,8 +216,9 @@ def test_short_run_with_many_clients_reaches_the_modeled_capacity() -> None:
 
 @pytest.mark.parametrize(("time_limit", "measured"), [("500ms", "only"), ("200ms", "nothing")])
 def test_summary_says_that_the_start_up_took_most_of_the_run(
-    time_limit: str, measured: str
+    time_limit: str, measured: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("weaklink.harness.base.log._verbose", True)
     result = run(
         system="toy",
         nodes=1,

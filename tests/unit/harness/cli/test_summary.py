@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.cli.summary import format_checks, format_run_summary
@@ -17,6 +18,7 @@ from weaklink.harness.runner.executors.execution import error_result
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.error_findings import error_to_finding
+from weaklink.harness.store.run_evidence import FaultCount, RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, format_headline
 
 COMMAND = "weaklink run demo-craq --seed 0"
@@ -69,6 +71,41 @@ def test_expected_anomaly_passes_and_is_marked_as_expected() -> None:
 def test_missing_expected_anomaly_fails_with_advice() -> None:
     text = summarize(replace(VALID, expected=Verdict.INVALID))
     assert text.startswith("FAIL  ") and "did not occur" in text and "`expect`" in text
+
+
+EVIDENCE = RunEvidence(
+    operations={"read": OperationCounts(96, 3, 0, 31, 34)},
+    faults=(FaultCount("kill", "tail", 3),),
+    recovery="recovered 2 ms after the last fault",
+    unserved={"during faults": 3},
+    warnings={"availability": "recovered late"},
+)
+
+
+def list_labels(check: CheckOutcome) -> list[str]:
+    lines = format_checks({"linearizable": check}, EVIDENCE)
+    return [line.split()[0] for line in lines[1:] if not line.startswith(" ")]
+
+
+@pytest.mark.parametrize(
+    ("check", "labels"),
+    [
+        (STALE_READ, ["faults", "warning"]),
+        (UNKNOWN, ["operations", "faults", "warning"]),
+        (VALID, ["operations", "faults", "recovery", "warning"]),
+    ],
+)
+def test_evidence_depends_on_the_status_unless_verbose(
+    check: CheckOutcome, labels: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert list_labels(check) == labels
+    monkeypatch.setattr("weaklink.harness.base.log._verbose", True)
+    assert list_labels(check) == ["operations", "faults", "unserved", "recovery", "warning"]
+
+
+def test_faults_near_a_violation_replace_the_count_of_all_faults() -> None:
+    text = "\n".join(format_checks({"linearizable": STALE_READ}, EVIDENCE, ["1 s to 2 s  kill n3"]))
+    assert "faults        1 s to 2 s  kill n3" in text and "x3" not in text
 
 
 def test_worker_timeout_says_how_to_investigate() -> None:

@@ -1,0 +1,150 @@
+"""Find when a failure became visible, and describe the faults that led up to it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from textwrap import shorten
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.analysis.fault_intervals import (
+    FaultInterval,
+    NemesisEvent,
+    find_fault_intervals,
+    nemesis_events,
+)
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.checker import Anomaly, CheckResult, LogExcerpt, Verdict
+from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.report.fault_table import format_evidence
+from weaklink.harness.report.plots.swimlanes import index_calls
+from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+
+MAX_NEARBY_FAULTS = 4
+MAX_DESCRIPTION_WIDTH = 80
+
+
+class ReportedFault(Struct, frozen=True):
+    """A fault, with the driver's evidence of its effect. `end` is None if it was never healed."""
+
+    description: str
+    start: Nanos
+    end: Nanos | None
+    evidence: str
+
+
+def find_failure_time(
+    anomaly: Anomaly | None,
+    calls: Mapping[int, Call],
+    findings: Sequence[Finding],
+    excerpts: Sequence[LogExcerpt],
+) -> Nanos | None:
+    """Return when a check's failure became visible, or None if that is not known.
+
+    The time comes from the first log excerpt, from the anomaly's violating operation, which is
+    looked up in `calls` by history index, or from the first of `findings`.
+    """
+    if excerpts:
+        return excerpts[0].time
+    times = [
+        time for finding in findings[:1] if isinstance(time := finding.details.get("time_ns"), int)
+    ]
+    if anomaly is not None and anomaly.violating_op in calls:
+        times += [calls[anomaly.violating_op].end_time, anomaly.plot_until or 0]
+    return max(times, default=None)
+
+
+def list_faults_until(history: History, time: Nanos) -> list[ReportedFault]:
+    """Return the faults that may have had an effect by `time`, in the order of their start.
+
+    They include the requests with an unknown outcome, such as one that crashed its node.
+    """
+    events = nemesis_events(history)
+    faults = [
+        _describe_fault(fault, events)
+        for fault in find_fault_intervals(history)
+        if fault.onset <= time
+    ]
+    for event in events:
+        if event.is_unconfirmed and event.invoked_at <= time:
+            description = sanitize_line(f"{event.name} with an unknown outcome ({event.reason})")
+            faults.append(ReportedFault(description, event.invoked_at, event.completed_at, ""))
+    return sorted(faults, key=lambda fault: fault.start)
+
+
+def _describe_fault(fault: FaultInterval, fault_events: Sequence[NemesisEvent]) -> ReportedFault:
+    """Describe a fault, with the evidence recorded by its start and end operations."""
+    evidence: dict[str, Any] = {}
+    label = fault.label
+    for event in fault_events:
+        if event.package != fault.package or event.completed_at not in (fault.start, fault.end):
+            continue
+        if find_fault_kind(event.f) is find_fault_kind(fault.f):
+            evidence |= event.evidence
+            if event.trigger:
+                label += f", when {event.trigger}{event.hold}"
+    return ReportedFault(
+        sanitize_line(label),
+        fault.start,
+        fault.end if fault.ended else None,
+        format_evidence(evidence),
+    )
+
+
+def describe_faults_near_violation(
+    history: History, results: Mapping[str, CheckResult], outcomes: Mapping[str, CheckOutcome]
+) -> tuple[str, ...]:
+    """Return a short timeline of the run's main violation, and of the faults that are nearest.
+
+    Returns:
+        The lines, or none if the run has no faults, no violation, or one without a time.
+    """
+    violated = [
+        name
+        for name in (*primary_failures(outcomes), *outcomes)
+        if outcomes[name].verdict == Verdict.INVALID
+    ]
+    if not violated:
+        return ()
+    check = outcomes[violated[0]]
+    anomaly = next(iter(results[violated[0]].anomalies), None)
+    indexes = {*anomaly.counterexample, anomaly.violating_op} if anomaly else set()
+    calls = index_calls(history, indexes) if anomaly else {}
+    time = find_failure_time(anomaly, calls, check.findings, check.log_excerpts)
+    all_faults = list_faults_until(history, history.end_time)
+    if time is None or not all_faults:
+        return ()
+
+    # A write may be lost long before a read shows that, so each operation involved counts.
+    moments = [time, *(calls[index].end_time for index in indexes if index in calls)]
+    nearest = select_nearest_faults(list_faults_until(history, time), moments)
+    rows = []
+    for fault in nearest:
+        end = "the end" if fault.end is None else format_time(fault.end)
+        description = shorten(fault.description, MAX_DESCRIPTION_WIDTH, placeholder=" ...")
+        rows.append((f"{format_time(fault.start)} to {end}", description))
+    text = "the anomaly is observed" if anomaly else "the violation begins"
+    if not nearest:
+        text += ", before any fault"
+    if omitted := len(all_faults) - len(nearest):
+        text += f" ({pluralize(omitted, 'fault')} not shown)"
+    rows.append((format_time(time), text))
+    width = max(len(period) for period, _ in rows)
+    return tuple(f"{period:<{width}}  {description}" for period, description in rows)
+
+
+def select_nearest_faults(
+    faults: Sequence[ReportedFault], moments: Sequence[Nanos]
+) -> list[ReportedFault]:
+    """Return the few faults that were active closest to any of `moments`, in order of start."""
+
+    def measure_distance(fault: ReportedFault) -> Nanos:
+        end = max(moments) if fault.end is None else fault.end
+        return min(max(fault.start - moment, moment - end, 0) for moment in moments)
+
+    ranked = sorted(faults, key=lambda fault: (measure_distance(fault), -fault.start))
+    return sorted(ranked[:MAX_NEARBY_FAULTS], key=lambda fault: fault.start)
