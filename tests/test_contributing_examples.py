@@ -1,18 +1,23 @@
-"""The examples of a new fault and a new model in CONTRIBUTING.md work as printed."""
+"""The examples of a new fault, workload and model in CONTRIBUTING.md work as printed."""
 
 from __future__ import annotations
 
 import re
 import sys
+from itertools import product
 from types import ModuleType
 from typing import Any
 
 import pytest
 
+from tests.integration.verdicts.sabotage import cases, test_broken_operations
+from tests.integration.verdicts.sabotage.broken_operations import Defect
+from tests.support.mutations import MUTATIONS
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability import test_oracle
-from weaklink import MODELS
+from tests.unit.workloads import test_mutations
+from weaklink import MODELS, workloads
 from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.contracts.nemesis import CUSTOM_FAULT
 from weaklink.harness.runner.building.build import load_plan
@@ -54,6 +59,29 @@ def test_fault_needs_only_a_module_and_a_registration(monkeypatch: pytest.Monkey
     plan = load_plan({"system": "raft", "workload": "register", "nemesis": [{"fault": name}]})
     assert is_runnable(ResolvedPlan(plan))
     assert fault_kind(name) == CUSTOM_FAULT  # The kind that `faults-applied` looks for.
+
+
+@pytest.mark.slow
+def test_workload_needs_only_a_module_a_registration_and_two_rows(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    source, registration, subject_row, outcomes_row = read_code_blocks("Adding a workload")
+    install_module(source, monkeypatch)
+    name, import_path = re.findall(r'"(.+?)"', registration)
+    monkeypatch.setitem(workloads.REGISTRY.import_paths, name, import_path)
+    assert is_runnable(load_plan({"system": "raft", "workload": name}))
+
+    subject = eval(f"{{{subject_row}}}", vars(cases))[name]
+    monkeypatch.setitem(cases.SUBJECTS, name, subject)
+    test_broken_operations.test_control_passes_and_gets_the_listed_operations(name, cases.Onset.END)
+    for operation, defect in product(subject.operations.split(), Defect):
+        case = cases.Case(name, operation, defect, cases.Onset.END)
+        test_broken_operations.test_broken_operation_never_passes(case)
+
+    ((row_name, options, outcomes),) = eval(outcomes_row)
+    for mutation, expected in zip(MUTATIONS, outcomes.split(), strict=True):
+        _, detected_by = test_mutations.run_mutation(row_name, options, mutation, seed=0)
+        assert bool(detected_by) == (expected == "detected"), mutation
 
 
 def test_model_needs_only_a_module_and_a_registration(
