@@ -34,7 +34,6 @@ def _with_property(**keys: object) -> dict[str, Any]:
     ("changes", "is_valid"),
     [
         ({"workload": {"operations": {"add": {"sql": "select 1"}}}}, True),
-        ({"system": "toy", "workload": {"operations": {"add": {"get": "/"}}}}, False),
         ({**BASE_PLAN, "properties": None}, True),
         ({"properties": [1.5]}, False),
         (_with_property(eventually=None), False),

@@ -127,16 +127,15 @@ def _explain_unknown_owner(options: Any, path: Sequence[str]) -> str:
 
 
 def _explain_unknown_option(plan: Plan, name: str, error: OptionError) -> str:
-    message = f"the system has no option {name!r}"
     if plan.system.name not in (PROGRAM, SERVICES):
-        return f"{message}: {error.message.removeprefix('unknown key: ')}"
+        return error.message  # It suggests one of the system's options.
     hint = (
         "to vary a value in a command or a file, write a placeholder there, define it in "
         "`per_node`, and declare `per_node.NAME.default`"
     )
     if plan.system.name == SERVICES:
         hint += "; a setting of a service starts with `services.SERVICE.`"
-    return f"{message}: {hint}"
+    return f"the system has no option {name!r}: {hint}"
 
 
 def check_fuzz_options(resolved: ResolvedPlan) -> Iterator[OptionError]:

@@ -103,9 +103,11 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
 
 def _check_maintenance_tasks(plan: Plan, workload: Workload) -> Iterator[OptionError]:
     """Yield an error for each task that the workload performs too, and must have in its history."""
+    # An operation on a data structure is no task: a queue's `drain` is not that of a node.
+    tasks_of_workload = workload.required_operations - workload.native_operations
     for index, fault in enumerate(plan.nemesis):
         task = str(fault.options.get("task"))
-        if fault.name == MAINTENANCE and task in workload.required_operations:
+        if fault.name == MAINTENANCE and task in tasks_of_workload:
             message = (
                 f"the workload sends `{task}` itself, and its checker would not know of this "
                 "fault's requests: remove the fault"

@@ -89,21 +89,21 @@ def test_unshrunk_failure_is_retried_with_its_original_plan(tmp_path: Path) -> N
 
 
 def test_failure_of_another_system_or_seeded_bug_is_not_retried(tmp_path: Path) -> None:
-    slow = replace(PLAN, system=ComponentSpec("toy", {"timeout": "9s"}))
+    broken = replace(PLAN, system=ComponentSpec("toy", {"bug": "refuse-all"}))
     save_failures(
         {
             LOST: make_failed_runs(
-                shrunk_path=write_plan(tmp_path / "one/9" / SHRUNK_PLAN_FILE, slow), plan=slow
+                shrunk_path=write_plan(tmp_path / "one/9" / SHRUNK_PLAN_FILE, broken), plan=broken
             )
         },
         tmp_path,
     )
     assert (
         not saved_examples(tmp_path, PLAN)
-        and saved_examples(tmp_path, slow)
-        and saved_examples(tmp_path, PLAN, slow)
+        and saved_examples(tmp_path, broken)
+        and saved_examples(tmp_path, PLAN, broken)
     )
-    assert not saved_examples(tmp_path, replace(slow, driver=DriverMode.LIVE))
+    assert not saved_examples(tmp_path, replace(broken, driver=DriverMode.LIVE))
     counter = load_plan({"system": "zookeeper", "workload": "zookeeper-counter"})
     with_bug = replace(
         counter, workload=ComponentSpec("zookeeper-counter", {"bug": "counter-again"})
@@ -119,6 +119,13 @@ def test_failure_of_another_system_or_seeded_bug_is_not_retried(tmp_path: Path) 
     )
     assert not saved_examples(tmp_path, counter)
     assert saved_examples(tmp_path, with_bug)
+
+
+def test_failure_with_a_setting_that_fuzz_varies_is_retried(tmp_path: Path) -> None:
+    varied = replace(PLAN, system=ComponentSpec("toy", {"timeout": "9s"}))
+    path = write_plan(tmp_path / "one/9" / SHRUNK_PLAN_FILE, varied)
+    save_failures({LOST: make_failed_runs(shrunk_path=path, plan=varied)}, tmp_path)
+    assert saved_examples(tmp_path, PLAN) == [(LOST, path)]
 
 
 def test_bugs_with_the_same_signature_each_keep_an_example(tmp_path: Path) -> None:
@@ -178,17 +185,17 @@ def test_concurrent_campaigns_lose_no_updates(tmp_path: Path) -> None:
 
 
 def test_each_system_configuration_has_its_own_example(tmp_path: Path) -> None:
-    slow = replace(PLAN, system=ComponentSpec("toy", {"timeout": "9s"}))
+    broken = replace(PLAN, system=ComponentSpec("toy", {"bug": "refuse-all"}))
     save_failures(
         {LOST: make_failed_runs(run_dir=write_plan(tmp_path / "one/8/plan.yaml").parent)}, tmp_path
     )
     save_failures(
         {
             LOST: make_failed_runs(
-                run_dir=write_plan(tmp_path / "one/9/plan.yaml", slow).parent, plan=slow
+                run_dir=write_plan(tmp_path / "one/9/plan.yaml", broken).parent, plan=broken
             )
         },
         tmp_path,
     )
     assert saved_examples(tmp_path, PLAN) == [(LOST, tmp_path / "one/8/plan.yaml")]
-    assert saved_examples(tmp_path, slow) == [(LOST, tmp_path / "one/9/plan.yaml")]
+    assert saved_examples(tmp_path, broken) == [(LOST, tmp_path / "one/9/plan.yaml")]
