@@ -8,11 +8,13 @@ system:
     - python3
     - -c
     - |
-      import sys, pymongo
+      import sys, time, pymongo
       members = [dict(_id=i, host=host) for i, host in enumerate(sys.argv[2:])]
       settings = dict(electionTimeoutMillis=2000, heartbeatIntervalMillis=500)
       client = pymongo.MongoClient(sys.argv[1], directConnection=True)
       client.admin.command("replSetInitiate", dict(_id="rs", members=members, settings=settings))
+      while "primary" not in client.admin.command("hello"):  # The partition needs a leader.
+          time.sleep(0.1)
     - "{address}:{client}"
     - "{each_member}"
   role:
