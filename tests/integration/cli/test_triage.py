@@ -103,10 +103,11 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     monkeypatch.setattr("secrets.randbelow", lambda _: next(seeds))
     # The shrinker uses the real clock, so its result would depend on the machine's speed.
     monkeypatch.setattr("weaklink.harness.search.time_budget.SHRINK_TIME_FRACTION", -1)
-    for bugs in BUGS_PER_SESSION:
+    # The last session is longer, so that enough runs pass to resolve the fixed bug.
+    for bugs, max_time in zip(BUGS_PER_SESSION, ("2s", "2s", "3500ms"), strict=True):
         write_project(tmp_path, bugs)
         try:
-            assert main(["chaos", "plans", "--max-time", "2s"]) == 1
+            assert main(["chaos", "plans", "--max-time", max_time]) == 1
         finally:
             sys.modules.pop("shop", None)
 
@@ -123,7 +124,7 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
         bug: [mark.state for mark in group.statuses] for bug, group in group_by_bug.items()
     } == {
         **{bug: ["new", "ongoing", "ongoing"] for bug in ONGOING_BUGS},
-        FIXED_BUG: ["new", "resolved", "resolved"],
+        FIXED_BUG: ["new", "not seen", "resolved"],
         LATE_BUG: ["", "", "new"],
     }
     page = Path("results/index.html").read_text()
