@@ -20,7 +20,7 @@ from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.component_names import list_component_names
 
 OVERVIEW_COMPONENTS = ("systems", "databases", "workloads", "faults")
-_OVERVIEW_FOOTER = """
+_OVERVIEW_FOOTER = """\
 What each plan tests and needs: weaklink list WORD, such as craq, experiments or redis
 Other names: weaklink list checkers, models or workloads. Everything: weaklink list -v"""
 _DETAILS_FOOTER = """

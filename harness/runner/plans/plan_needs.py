@@ -8,6 +8,7 @@ from functools import partial
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.prerequisites import describe_missing_local_programs
+from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries
 from weaklink.harness.runner.building.packages import RunPackages, list_services
@@ -38,4 +39,5 @@ def list_unmet_needs(plan: Plan) -> list[str]:
     if isinstance(system, ExternalSystem) and isinstance(plan.hosts, str):  # Not SSH hosts.
         for service in list_services(system):
             needs += describe_missing_local_programs(service)
-    return list(dict.fromkeys(needs))
+    secrets = SecretRedactor(plan)
+    return [secrets.redact(need) for need in dict.fromkeys(needs)]

@@ -126,3 +126,15 @@ def test_plan_with_a_version_needs_only_the_installer(
     assert main(["list", "postgres-12-write-skew"]) == 0
     (need,) = (line for line in capsys.readouterr().out.splitlines() if " needs " in line)
     assert "needs the extra weaklink[versions]" in need
+
+
+def test_missing_program_is_named_without_the_value_of_a_variable(
+    capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOKEN", "sEcretValue99")
+    assert (
+        main(["validate", "pouchdb-killed", "--set", 'system.command=["x${TOKEN}", "{client}"]'])
+        == 0
+    )
+    output = capsys.readouterr().out
+    assert "needs the program x${TOKEN}" in output and "sEcretValue99" not in output
