@@ -262,8 +262,13 @@ CASES = [
 @pytest.mark.slow
 def test_mutation_is_detected(name: str, options: dict[str, Any], mutation: str) -> None:
     first_seed = FIRST_DETECTING_SEEDS.get((name, mutation), 0)
-    runs = (run_mutation(name, options, mutation, first_seed + n) for n in range(MAX_SEEDS))
-    assert any(detected_by for _, detected_by in runs)
+    undetected = []
+    for seed in range(first_seed, first_seed + MAX_SEEDS):
+        description, detected_by = run_mutation(name, options, mutation, seed)
+        if detected_by:
+            return
+        undetected.append(f"seed {seed}: {description or 'nothing could be mutated'}")
+    pytest.fail("no checker reported these mutations:\n" + "\n".join(undetected))
 
 
 @pytest.mark.parametrize(
