@@ -225,8 +225,8 @@ def warn_weak_reads(
     elif result.verdict == Verdict.VALID and _mixes_reads_and_writes(plan, history):
         message = (
             f"{cause}, although this run had none. Clients that also write leave a node that is "
-            "cut off. To provoke a stale read, try more seeds (--test-count 10), or partition n3 while "
-            "clients only read from it: "
+            "cut off. To provoke a stale read, try more seeds (--test-count 10), or partition "
+            "n3 while clients only read from it: "
             f"`workload: {{name: register, readers: {{node: n3, threads: 3}}}}`. {remedy}"
         )
     else:

@@ -150,7 +150,10 @@ def _format_untested(result: CampaignResult) -> list[str]:
     for system, coverage in result.event_coverage.items():
         if events := coverage.missed_events:
             total = len(events) + len(coverage.hit_events)
-            missed.append(f"faults at {len(events):,} of the {total:,} events of {system}")
+            missed.append(
+                f"faults timed at {len(events):,} of the {total:,} events of {system} (its kinds "
+                "of message, disk record and role change)"
+            )
     if missed:
         lines.append(
             f"not tested: {'; '.join(missed)}. A longer --max-time tries more, and -v has details."

@@ -21,10 +21,10 @@ from weaklink.harness.runner.plans.component_names import list_component_names
 
 OVERVIEW_COMPONENTS = ("systems", "databases", "workloads", "faults")
 _OVERVIEW_FOOTER = """\
-What each plan tests and needs: weaklink list WORD, such as craq, experiments or redis
+What each plan tests, and what this machine lacks for it: weaklink list WORD, such as craq or redis
 Other names: weaklink list checkers, models or workloads. Everything: weaklink list -v"""
 _DETAILS_FOOTER = """
-What a plan does, and where its programs come from: weaklink validate --explain NAME"""
+What a plan does, and what it downloads: weaklink validate --explain NAME"""
 
 
 def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:

@@ -58,6 +58,10 @@ class RunPackages:
         for installation in self._installations:
             installation.install()
 
+    def list_installations(self) -> list[str]:
+        """Return a description of each set of packages that the run takes from the cache."""
+        return [str(installation) for installation in self._installations]
+
     def require_client_libraries(self) -> None:
         """Raise InfrastructureError if a system without packages lacks its client library."""
         for service in self._services:

@@ -13,6 +13,7 @@ from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts
+from weaklink.harness.runner.building.packages import RunPackages
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis.description import FaultDescriber
 from weaklink.nemesis.options import FaultOptions
@@ -50,6 +51,8 @@ def _describe_cluster(resolved: ResolvedPlan) -> Iterator[str]:
         for kind, nodes in nodes_by_kind.items()
     ]
     yield f"The system {plan.system.name} runs {place}, with {join_with_conjunction(parts, 'and')}."
+    if packages := RunPackages([resolved.valid_system]).list_installations():
+        yield f"The first run downloads {join_with_conjunction(packages, 'and')} into your cache."
 
 
 def _describe_clients(resolved: ResolvedPlan) -> str:

@@ -334,6 +334,13 @@ def test_explanation_imports_no_user_code() -> None:
     assert not Path("imported").exists()
 
 
+def test_description_names_what_a_run_downloads() -> None:
+    plan = {"system": {"name": "etcd", "version": "3.4.3"}, "workload": "register"}
+    text = "\n".join(describe_plan(load_plan({**plan, "driver": "live"})))
+    assert "The first run downloads etcd 3.4.3" in text
+    assert "downloads" not in "\n".join(describe_plan(load_plan({**plan, "system": "raft"})))
+
+
 @pytest.mark.slow
 def test_list_shows_only_what_matches_all_words(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["list", "CRAQ", "kill"]) == 0
