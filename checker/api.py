@@ -47,8 +47,9 @@ def check(
 
     Args:
         history: A History, a list of ops, or the path of a history file or run directory.
-        model: A model, a model class, or a name that `weaklink check --model` accepts, such as
-            "cas-register:0".
+        model: A model, a model class, or the name of a sequential model, such as
+            "cas-register:0". The other names of `weaklink check --model`, such as "bank", select
+            checkers of other properties, which this function does not accept.
         time_limit: The CPU time limit, in seconds or as a string such as "2m".
         memory_limit: The memory limit, in bytes or as a string such as "1GB".
         split: "key" checks each key independently. None treats all keys as one object.
