@@ -93,7 +93,13 @@ def check_nothing_outlives_pytest(tmp_path: Path, token: str, driver: str, signu
     with tempfile.TemporaryDirectory() as temp_dir:
         environment = {**os.environ, "MARK": token, "TMPDIR": temp_dir}
         command = [*PYTEST, f"--basetemp={tmp_path / 'base'}"]
-        with subprocess.Popen(command, cwd=tmp_path, env=environment) as process:
+        with subprocess.Popen(
+            command,
+            cwd=tmp_path,
+            env=environment,
+            # A shell's background job ignores SIGINT, and so would its children.
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+        ) as process:
             try:
                 while not (tmp_path / "blocked").exists():
                     assert process.poll() is None

@@ -10,10 +10,12 @@ import pytest
 from tests.support.common_plugin import probe_capabilities
 from tests.support.live import user_mode_linux
 
-TIMEOUT_S = 540.0  # The tests take one or two minutes, and longer under load.
+# This only catches a hang. The tests take two minutes, but each system call of the guest waits for
+# the host's scheduler, so a busy machine slows them many times over.
+TIMEOUT_S = 2400.0
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(TIMEOUT_S + 60)
 @pytest.mark.live
 @pytest.mark.real
 @pytest.mark.skipif(
