@@ -43,7 +43,7 @@ NO_OBSERVABLE_EFFECT = {
         "The write only places a participant's work in the order of zxids. Nothing reads it."
     ),
 }
-# `make test` runs these, and each model store's ignored operations that begin at the end.
+# `make test` runs these. The slow suite has the model stores' ignored operations from the end on.
 QUICK = (
     "(kv|queue.native|lock)/.*/end",
     "bank.native/.*",
@@ -61,13 +61,13 @@ def list_params(*, is_observable: bool) -> list[object]:
     for case in CASES:
         if is_observable == any(re.fullmatch(each, str(case)) for each in NO_OBSERVABLE_EFFECT):
             continue
-        is_quick = any(re.fullmatch(pattern, str(case)) for pattern in QUICK)
-        if SUBJECTS[case.subject].store and (case.defect, case.onset) == (
-            Defect.IGNORED,
-            Onset.END,
-        ):
-            is_quick = True
-        mark = pytest.mark.quick if is_quick else pytest.mark.real
+        is_ignored_at_end = case.defect is Defect.IGNORED and case.onset is Onset.END
+        if any(re.fullmatch(pattern, str(case)) for pattern in QUICK):
+            mark = pytest.mark.quick
+        elif SUBJECTS[case.subject].store and is_ignored_at_end:
+            mark = pytest.mark.slow
+        else:
+            mark = pytest.mark.real
         params.append(pytest.param(case, id=str(case), marks=mark))
     return params
 
