@@ -4,7 +4,8 @@ A test marked `live` starts real processes, whose timeouts expire if other tests
 With several workers, the computing tests therefore run first, and the live tests afterwards. A lock
 makes the first live test wait until the last computing test has ended.
 
-A test that `needs` a server or a host is live without the marker, as are those in LIVE_DIRECTORIES.
+A test that `needs` a server or a host is live without the marker. So are those in LIVE_DIRECTORIES,
+and end-to-end tests whose parameter `driver` is "live".
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.suites_plugin import END_TO_END_DIRECTORIES
+
 LIVE_DIRECTORIES = ("tests/integration/live/", "apps/tests/integration/containers/")
 
 
@@ -23,12 +26,19 @@ def _is_live(item: pytest.Item) -> bool:
     return item.get_closest_marker("live") is not None
 
 
+def _is_implicitly_live(item: pytest.Item) -> bool:
+    if item.nodeid.startswith(LIVE_DIRECTORIES) or item.get_closest_marker("needs"):
+        return True
+    parameters = getattr(getattr(item, "callspec", None), "params", {})
+    return item.nodeid.startswith(END_TO_END_DIRECTORIES) and parameters.get("driver") == "live"
+
+
 def _is_grouped(item: pytest.Item) -> bool:
     return item.get_closest_marker("xdist_group") is not None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.nodeid.startswith(LIVE_DIRECTORIES) or item.get_closest_marker("needs"):
+    if _is_implicitly_live(item):
         item.add_marker(pytest.mark.live)
     # Split each group in two, because a worker runs the tests of a group without a break.
     if _is_live(item) and _is_grouped(item):

@@ -107,6 +107,7 @@ def test_mysql_gets_the_library_for_its_login(monkeypatch: pytest.MonkeyPatch) -
     assert installed == ["mysql-server", "cryptography"]
 
 
+@pytest.mark.live
 def test_program_that_the_packages_lack_is_announced(registry: LocalRegistry) -> None:
     registry.add_conda_package("store", "1", {"bin/storectl": ""})
     client = "{redis: {read: [GET, '{key}'], write: [SET, '{key}', '{value}']}}"
@@ -137,6 +138,7 @@ def test_validation_rejects_what_cannot_be_installed(text: str, problem: str) ->
 
 
 @pytest.mark.slow
+@pytest.mark.live
 def test_program_on_path_does_not_replace_the_version(
     registry: LocalRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +150,7 @@ def test_program_on_path_does_not_replace_the_version(
 
 
 @pytest.mark.slow
+@pytest.mark.live
 def test_program_runs_and_upgrades_with_its_packages(registry: LocalRegistry) -> None:
     registry.add_wheel("driver", "3.1")
     for version in ("1.5", "2.5"):
@@ -176,6 +179,7 @@ def test_program_runs_and_upgrades_with_its_packages(registry: LocalRegistry) ->
 
 
 @pytest.mark.slow
+@pytest.mark.live
 def test_each_cell_imports_its_own_client_library(
     registry: LocalRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -147,6 +147,7 @@ def check_wait_for_start(fault: str, other: dict[str, str], driver: str, tmp_pat
     assert start.completed_at and start.completed_at - start.invoked_at >= 2 * SECOND
 
 
+@pytest.mark.live
 def test_unrelated_fault_does_not_end_the_wait_for_a_start(tmp_path: Path) -> None:
     check_wait_for_start(
         "kill", {"fault": "pause", "at": "2s", "duration": "100ms"}, "live", tmp_path

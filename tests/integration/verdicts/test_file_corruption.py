@@ -34,6 +34,7 @@ def check_store_without_checksums(driver: str) -> None:
     assert list_problems(run_store(on_damage="pass", driver=driver))["lost-writes"] == "invalid"
 
 
+@pytest.mark.live
 def test_store_without_checksums_fails() -> None:
     check_store_without_checksums("live")
 
@@ -45,6 +46,7 @@ def check_refusal_to_start(options: dict[str, Any]) -> None:
     assert NoteCode.DAMAGED_NODE_EXITED in {note.code for note in result.notes}
 
 
+@pytest.mark.live
 def test_store_that_refuses_to_start_passes() -> None:
     check_refusal_to_start({"driver": "live"})
 
@@ -63,5 +65,6 @@ def check_damage_after_power_failure(options: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"disk_backend": "syscalls"}], ids=["default", "syscalls"])
+@pytest.mark.live
 def test_damage_survives_a_power_failure(options: dict[str, str]) -> None:
     check_damage_after_power_failure({"driver": "live", "driver_options": options})

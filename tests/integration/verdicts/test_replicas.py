@@ -105,6 +105,7 @@ class LogShipping(ExternalSystem):
         ),
     ],
 )
+@pytest.mark.live
 def test_verdict_on_replica(
     workload: str,
     replica: str,
