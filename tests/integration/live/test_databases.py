@@ -253,6 +253,13 @@ def test_startup_timeout_reports_readiness_exception(
     async def ready(self: Any, address: Any) -> bool:
         raise RuntimeError("the moon is wrong")
 
+    async def accept(address: Any) -> bool:
+        return True
+
+    # The adapter is asked only once the server listens, which may take longer than the timeout.
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.live.external_probes._accepts_connections", accept
+    )
     patch_adapter(monkeypatch, ready=ready, node_settings=NodeSettings(startup_timeout_s=0.5))
     with pytest.raises(
         InfrastructureError, match=r"n1 was not ready within 0\.5 s \(RuntimeError: the moon is wr"
