@@ -77,6 +77,13 @@ def probe_capabilities() -> dict[str, Any]:
     return {row.name: row for row in host_capabilities.evaluate_features(probe_host())}
 
 
+def _forget_probe_of_unshare() -> None:
+    """Discard the cached answer, which an earlier test may have got while it hid the program."""
+    from weaklink.harness.drivers.live.hosts.capability_probe import unshare_error
+
+    unshare_error.cache_clear()
+
+
 def pytest_collection_finish() -> None:
     gc.freeze()  # Modules and test items are permanent, so the collector can skip them.
 
@@ -85,6 +92,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("linux") and sys.platform != "linux":
         pytest.skip("needs Linux")
     for mark in item.iter_markers("needs"):
+        _forget_probe_of_unshare()
         for capability in mark.args:
             row = probe_capabilities()[capability]
             if not row.available:
