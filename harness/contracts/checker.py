@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Generator, Iterable, Sequence
 from enum import StrEnum
+from string import ascii_uppercase
 from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
@@ -48,21 +49,54 @@ def worst_verdict(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 class DependencyEdge(Struct, frozen=True):
-    """An ordering constraint: one operation must precede another.
+    """One arrow of a proof: one operation must precede another.
+
+    The claim follows from the two operations and `evidence` alone. An operation is identified by
+    the index of its invocation, and an event in `Anomaly.observations` by its own index.
 
     Attributes:
-        source: The invocation index of the earlier operation.
-        target: The invocation index of the later operation.
-        kind: The reason. For registers it is "rt" (real time), "wr" (reads-from), "ww" (version
-            order) or "rw" (anti-dependency). Other models use "taken", "seen", "order", "unseen" or
-            names that they define.
-        label: The text to show on the edge.
+        source: The earlier operation.
+        target: The later operation.
+        kind: The kind of order: "rt" (real time), "process" (session order), "wr" (reads-from),
+            "ww" (version order), "rw" (anti-dependency), or another key of `EDGE_KINDS`.
+        label: The reason, in whole sentences. It may use the letters of `name_operations`.
+        evidence: The other operations that force this order, if it is inferred.
     """
 
     source: int
     target: int
     kind: str
     label: str = ""
+    evidence: tuple[int, ...] = ()
+
+
+def name_operations(indices: Iterable[int]) -> dict[int, str]:
+    """Return the letter by which a proof refers to each operation of a counterexample.
+
+    >>> name_operations([40, 7, 12])
+    {7: 'A', 12: 'B', 40: 'C'}
+    """
+    names = {}
+    for number, index in enumerate(sorted(set(indices))):
+        repetition, letter = divmod(number, len(ascii_uppercase))
+        names[index] = ascii_uppercase[letter] + str(repetition or "")
+    return names
+
+
+class ClientPeriod(Struct, frozen=True):
+    """A period in the life of a client that explains an anomaly, such as a pause.
+
+    Attributes:
+        process: The client's process.
+        start: The start, in nanoseconds.
+        end: The end, in nanoseconds.
+        label: What happened, such as "paused for 3.6 s".
+    """
+
+    process: int
+    start: Nanos
+    end: Nanos
+    label: str
 
 
 class MicroOpCitation(Struct, frozen=True):
@@ -191,7 +225,8 @@ class Anomaly(Struct, frozen=True):
         counterexample: A small set of operations that contradict each other.
         window_ops: The operations in `window`.
         window: The start and end of the interval to plot, in nanoseconds.
-        edges: The ordering constraints that cause the contradiction.
+        edges: One cycle of orders, in sequence, or nothing if no cycle proves the violation. Each
+            operation of `counterexample` is on the cycle, or is the evidence of one of its edges.
         key: The affected key, or None.
         observations: The indices of relevant events that complete no operation, such as watch
             events and session expirations.
@@ -221,6 +256,7 @@ class Anomaly(Struct, frozen=True):
         minimal_proof: The counterexample that first proved the violation, if this one was chosen
             instead because it is easier to read. The first note then says why no omitted operation
             could help.
+        client_periods: The periods that explain the violation, and that are not faults.
     """
 
     description: str
@@ -248,6 +284,7 @@ class Anomaly(Struct, frozen=True):
     op_names: tuple[tuple[int, str], ...] = ()
     proof: tuple[ProofStatement, ...] = ()
     minimal_proof: Anomaly | None = None
+    client_periods: tuple[ClientPeriod, ...] = ()
 
     @property
     def graph(self) -> nx.DiGraph[int]:
