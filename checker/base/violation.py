@@ -26,15 +26,17 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import (
     Anomaly,
     CheckResult,
+    ClientPeriod,
     DependencyEdge,
     ProofStatement,
     Verdict,
+    name_operations,
 )
 from weaklink.harness.contracts.findings import BaseFindingCode, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import WATCH
+from weaklink.harness.history.op import WATCH, Op
 from weaklink.harness.history.values import to_json_data, values_equal
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
@@ -64,8 +66,8 @@ class Violation(Struct, frozen=True):
         rule: The violated rule.
         message: A description of what happened.
         culprit: The offending operation. A violation without one is not plotted.
-        related: The other operations that demonstrate the violation.
-        edges: The ordering constraints between these operations.
+        related: The other operations that demonstrate the violation, and no more.
+        edges: One cycle through these operations, or nothing. See `Anomaly.edges`.
         detected_at: The position in `history.ops` at which the violation became evident, or -1. A
             watch event at this position is plotted too.
         notes: See `Anomaly.notes`.
@@ -78,6 +80,8 @@ class Violation(Struct, frozen=True):
         op_names: See `Anomaly.op_names`.
         proof: See `Anomaly.proof`.
         remedy: See `Finding.remedy`.
+        events: The events that the proof uses or that explain it, such as a session's expiry.
+        client_periods: See `Anomaly.client_periods`.
     """
 
     rule: ConsistencyRule
@@ -96,6 +100,8 @@ class Violation(Struct, frozen=True):
     op_names: Sequence[tuple[int, str]] = ()
     proof: Sequence[ProofStatement] = ()
     remedy: str = ""
+    events: Sequence[Op] = ()
+    client_periods: Sequence[ClientPeriod] = ()
 
     @property
     def finding(self) -> Finding:
@@ -229,15 +235,16 @@ def build_anomaly(
     assert culprit is not None
     calls = [*violation.related, culprit]
     detected_time = culprit.end_time
-    observations: tuple[int, ...] = ()
+    observations = {event.index for event in violation.events}
     if detected_at >= 0:
         detection = history.ops[detected_at]
         detected_time = max(detected_time, detection.time)
         if detection.process == WATCH:
-            observations = (history.op_index(detected_at),)
+            observations.add(history.op_index(detected_at))
 
-    start = min(call.invoke.time for call in calls)
-    end = max(detected_time, *(call.end_time for call in calls))
+    event_times = [event.time for event in violation.events]
+    start = min([call.invoke.time for call in calls] + event_times)
+    end = max(detected_time, *(call.end_time for call in calls), *event_times)
     key = UNSET if violation.all_keys else culprit.invoke.key
     nearby = sorted(
         (abs(call.invoke.time - culprit.invoke.time), history.op_index(position))
@@ -265,7 +272,7 @@ def build_anomaly(
         window=(start, end),
         edges=tuple(edge for edge in violation.edges if edge.source != edge.target),
         key=None if key is UNSET else key,
-        observations=observations,
+        observations=tuple(sorted(observations)),
         violation_label=violation.rule.name,
         position_labels=tuple(violation.position_labels),
         notes=tuple(violation.notes),
@@ -276,6 +283,7 @@ def build_anomaly(
         finding=violation.finding,
         op_names=tuple(violation.op_names),
         proof=tuple(violation.proof),
+        client_periods=tuple(violation.client_periods),
     )
 
 
@@ -295,13 +303,35 @@ def _describe_acknowledgement(
     return f"; {request_text} was acknowledged{node_text}{time_text}", until
 
 
-def make_edge(source: Call, target: Call, kind: str, label: str = "") -> DependencyEdge:
-    """Create a plot edge stating that `source` must precede `target`.
+def make_edge(
+    source: Call | Op,
+    target: Call | Op,
+    kind: str,
+    label: str = "",
+    evidence: Iterable[Call | Op] = (),
+) -> DependencyEdge:
+    """Create an arrow of a proof, which states that `source` must precede `target`.
 
-    `kind` is the type of dependency, such as "rt" (real time) or "wr" (write-read), and `label` is
-    the text on the edge.
+    Args:
+        source: The earlier operation, or an event in `Violation.events`.
+        target: The later operation or event.
+        kind: A key of `EDGE_KINDS`, such as "rt" (real time) or "wr" (reads-from).
+        label: The reason, in whole sentences. It may use the letters from `name_calls`.
+        evidence: The other operations or events that force this order.
     """
-    return DependencyEdge(source.invoke.index, target.invoke.index, kind, label)
+    return DependencyEdge(
+        _find_index(source), _find_index(target), kind, label, tuple(map(_find_index, evidence))
+    )
+
+
+def _find_index(item: Call | Op) -> int:
+    return item.index if isinstance(item, Op) else item.invoke.index
+
+
+def name_calls(*calls: Call) -> list[str]:
+    """Return the letter that the plot gives each call. Pass all calls of the counterexample."""
+    names = name_operations(call.invoke.index for call in calls)
+    return [names[call.invoke.index] for call in calls]
 
 
 def zxid_edge(first: Call, second: Call, kind: str = "order") -> DependencyEdge:
