@@ -98,5 +98,6 @@ def build_load_workload(options: LoadOptions, *, nodes: Sequence[NodeId], rng: R
         final_generator=None,
         checkers={"linearizable": LinearizabilityChecker(RegisterModel())},
         supports_op_list=True,
+        supports_pinned_clients=True,
         service_sequence=sequence,
     )

@@ -18,6 +18,7 @@ _REPLACED_KEYS = (
     "stop_on",
     "ops",
     "pinned_clients",
+    "route",
     "burst_on_role_change",
 )
 

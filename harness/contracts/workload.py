@@ -67,7 +67,7 @@ class Workload(Struct, frozen=True):
         supports_op_list: Whether the checkers are sound for any sequence of the workload's
             operations, even without final reads. A plan can then list its operations in `ops`.
         supports_pinned_clients: Whether any client can perform any operation on any node. A plan
-            can then use `pinned_clients`.
+            can then use `pinned_clients` and `route`.
         min_clients: The smallest number of clients that the workload needs.
         exports: Functions that write the history in other formats, by the path to write in the run
             directory.

@@ -73,6 +73,7 @@ _YAML_MAP_TAG = "tag:yaml.org,2002:map"
 _OMITTED_IF_EMPTY = (
     "burst_on_role_change",
     "pinned_clients",
+    "route",
     "refusals",
     "limits",
     "secrets",
@@ -315,6 +316,21 @@ class PinnedClients(Options, kw_only=False):
         return self.readers + self.writers
 
 
+class RequestRoutes(Options):
+    """Where clients send their requests. By default, each client uses its own node.
+
+    Attributes:
+        writes: The node or role, such as `leader`, for all operations other than reads.
+        reads: The node or role, such as `follower`, for reads.
+    """
+
+    writes: str | None = None
+    reads: str | None = None
+
+    def __bool__(self) -> bool:
+        return self.writes is not None or self.reads is not None
+
+
 class ScheduledOp(Options, kw_only=False):
     """A scheduled operation. With only `at`, the workload chooses the operation and the client.
 
@@ -400,6 +416,7 @@ class PlanDocument(Options, kw_only=False):
             for custom operations, and 2,000 for `append` and `rw-register` on a real server.
         burst_on_role_change: How many operations run ten times as fast after a node's role changes.
         pinned_clients: Clients that only use the nodes which faults affect.
+        route: The nodes or roles to which clients send their writes and reads.
         ops: An explicit schedule of operations, instead of a rate.
         test_count: The number of runs, with consecutive seeds.
         nodes: The number of nodes. With `services`, set it in each service instead.
@@ -437,6 +454,7 @@ class PlanDocument(Options, kw_only=False):
     rate: _Rate | None = None
     burst_on_role_change: _NonNegative = 0
     pinned_clients: PinnedClients = PinnedClients()
+    route: RequestRoutes = RequestRoutes()
     ops: tuple[ScheduledOp, ...] | None = None
     test_count: Annotated[int, Meta(ge=1, le=MAX_RUNS)] = 1
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = DEFAULT_NODES

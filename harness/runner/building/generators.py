@@ -36,6 +36,7 @@ from weaklink.harness.contracts.service_check import (
 )
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
+from weaklink.harness.generator.routing import RoutingGenerator
 from weaklink.harness.generator.script import (
     EventTap,
     Script,
@@ -103,7 +104,7 @@ class GeneratorBuilder:
         ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
         check = self._create_service_check()
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
-        run = gen.concat(self._build_main_phase(ops), gen.synchronize(ending))
+        run = gen.concat(self._route_requests(self._build_main_phase(ops)), gen.synchronize(ending))
         if not (check and self.has_baseline):
             return run
         baseline = self._runner.run(self._run_baseline(check))
@@ -288,8 +289,17 @@ class GeneratorBuilder:
         writers = range(first_writer, plan.concurrency)
         return gen.with_pinned_clients(main, readers, writers, self._built.nodes, self._is_read)
 
+    def _route_requests(self, main: gen.Generator) -> gen.Generator:
+        """Address the requests of `main` as the plan's `route` says."""
+        route = self._plan.route
+        if not route:
+            return main
+        return RoutingGenerator(
+            main, self._built.nodes, lambda op: route.reads if self._is_read(op) else route.writes
+        )
+
     def _is_read(self, op: Op) -> bool:
-        """Return whether an operation is one for a pinned reader."""
+        """Return whether an operation counts as a read for `route` and `pinned_clients`."""
         return is_read(op)
 
     def _can_await_replicas(self) -> bool:

@@ -39,6 +39,7 @@ _UNRELATED_FIELDS = frozenset(
         "concurrency",
         "rate",
         "pinned_clients",
+        "route",
         "burst_on_role_change",
         "driver_options",
     }

@@ -94,6 +94,8 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         yield from _check_system_support(plan, workload, system)
     yield from _check_workload_options(plan, workload)
     yield from _check_clients(plan, workload)
+    if plan.route and system:
+        yield from _check_route(plan, workload, system)
     if plan.stop_on:
         yield from _check_stop_on(plan, workload)
     yield from _check_ops(plan, workload, system)
@@ -211,6 +213,28 @@ def _check_clients(plan: Plan, workload: Workload) -> Iterator[OptionError]:
         problem = f"{len(plan.pinned_clients)} of the {plan.concurrency} clients are pinned"
         message = f"{problem}: at least one client must stay unpinned"
         yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
+
+
+def _check_route(plan: Plan, workload: Workload, system: System) -> Iterator[OptionError]:
+    """Yield an error if requests cannot be routed, or if a target is neither a node nor a role."""
+    if not workload.supports_pinned_clients:
+        message = f"the clients of the workload {plan.workload.name} cannot be moved between nodes"
+        yield OptionError(("route",), message, OptionCode.UNSUPPORTED)
+    roles = set(system.roles)
+    if isinstance(system, ExternalSystem):
+        roles = set(system.service_of(system.nodes[0]).roles)
+    if "head" in roles:  # A matrix may compare a chain with systems that have a leader.
+        roles = {"head", "middle", "tail", "leader"}
+    targets = {*system.nodes, *roles} - {"manager"}
+    for key, target in (("writes", plan.route.writes), ("reads", plan.route.reads)):
+        if target is None or target in targets:
+            continue
+        message = f"expected a node or a role of {plan.system.name!r}: "
+        if roles:
+            message += suggest_spelling(target, targets)
+        else:
+            message += "it reports no roles. Name a node, or give the program a `role`"
+        yield OptionError(("route", key), message, OptionCode.UNKNOWN_NAME)
 
 
 def _check_stop_on(plan: Plan, workload: Workload) -> Iterator[OptionError]:
