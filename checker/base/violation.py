@@ -350,8 +350,8 @@ def format_at_zxid(call: Call) -> str:
 
 
 def format_process(call: Call) -> str:
-    """Return "process N" for the process that made a call."""
-    return f"process {call.invoke.process}"
+    """Name the client that made a call, as in "process 3"."""
+    return formatting.format_client(call.invoke)
 
 
 def keys_suffix(first_key: Any, count: int) -> str:

@@ -43,6 +43,7 @@ class LinearizationStep(Struct, frozen=True):
         index: The position of its invocation in the history.
         line: The line of its invocation in the file.
         process: The process that invoked it.
+        client: How messages name that process.
         outcome: "ok", "info", or "fail" for a failure that observed the state.
         description: The operation and its result.
         state: The state of the model after the operation, as the model formats it.
@@ -51,6 +52,7 @@ class LinearizationStep(Struct, frozen=True):
     index: int
     line: int
     process: int | str
+    client: str
     outcome: str
     description: str
     state: str
@@ -114,6 +116,7 @@ def _describe_steps(
             op.op_id,
             history.line_number(op.op_id),
             call.invoke.process,
+            formatting.format_client(call.invoke),
             call.outcome,
             formatting.format_call_label(call, max_width=60, max_parts=10),
             model.format_state(state),

@@ -13,7 +13,7 @@ from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.base.violation import Violation
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.formatting import format_client, format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, error_code
 
@@ -204,7 +204,7 @@ def format_request(req: ZooKeeperCall) -> str:
 def format_request_origin(req: ZooKeeperCall) -> str:
     """Format a request with its client and server: "getData /a by process 3 through n2"."""
     through = f" through {req.node}" if req.node else ""
-    return f"{format_request(req)} by process {req.invoke.process}{through}"
+    return f"{format_request(req)} by {format_client(req.invoke)}{through}"
 
 
 def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) -> Violation:

@@ -120,7 +120,7 @@ def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
     return CallDescription(
         request,
         UNSET if request.parts else op.key,
-        f"process {op.process}{node_suffix}",
+        format_client(op) + node_suffix,
         PhraseTemplate("was committed", "✓") if committed else _describe_outcome(call),
         call.end_time if is_timed and is_determinate else None,
     )
@@ -141,11 +141,18 @@ def format_call_label(call: Call, max_width: int = 28, max_parts: int = 3) -> st
     return describe_call(call).format_label(max_width, max_parts)
 
 
+def format_client(invocation: Op) -> str:
+    """Name the client of an invocation: "process 3", or "client C1" if the user has named it."""
+    if invocation.process_name is UNSET:
+        return f"process {invocation.process}"
+    return f"client {format_unquoted(invocation.process_name)}"
+
+
 def format_route(*calls: Call) -> str:
     """Format the process of these calls and the nodes that served them: "process 3 → n2"."""
     nodes = list(dict.fromkeys(node for call in calls if (node := call.served_by)))
     targets = ", ".join(nodes) if len(nodes) < 3 else pluralize(len(nodes), "node")
-    return f"process {calls[0].invoke.process}" + (f" → {targets}" if nodes else "")
+    return format_client(calls[0].invoke) + (f" → {targets}" if nodes else "")
 
 
 def _describe_request(f: str, argument: Any) -> PhraseTemplate:

@@ -66,6 +66,7 @@ class Op(Struct, frozen=True, gc=False):
         declared: In a completion of a custom operation that is not ok, True if the plan or the
             workload's code declares this outcome, as with `fail_on` or `weaklink.Rejected`.
         report: In a completion, JSON data that the client passes to its workload's checkers.
+        process_name: In an invocation, the name that an imported table gives to the client.
     """
 
     index: int
@@ -84,6 +85,7 @@ class Op(Struct, frozen=True, gc=False):
     served: bool | UnsetType = UNSET
     declared: bool | UnsetType = UNSET
     report: Any = UNSET
+    process_name: str | UnsetType = UNSET
 
     @property
     def is_client(self) -> bool:

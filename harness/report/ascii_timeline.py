@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, CheckResult, FoldedChain
+from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, CheckResult
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
@@ -18,10 +18,15 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import INFO, OK
+from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.history.values import to_json_data, value_key
-from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
-from weaklink.harness.report.plots.swimlanes import get_return_time, index_calls
+from weaklink.harness.report.edge_kinds import get_edge_kind
+from weaklink.harness.report.plots.swimlanes import (
+    find_related_observations,
+    get_return_time,
+    index_calls,
+)
+from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle, name_anomaly_ops
 from weaklink.harness.report.proof_text import (
     format_conclusion,
     format_op_label,
@@ -36,7 +41,6 @@ MAX_START_STATES = 6  # More possible start states than this are not listed.
 
 # Describes an operation that overlaps the start of a counterexample.
 EARLY_EFFECT_NOTE = "may already have taken effect"
-MAX_REAL_TIME_EDGES = 12  # More are not listed, since the bars show them all.
 MAX_VALUE_BYTES = 2_000  # Of a value encoded as JSON.
 _COLUMNS_PER_EVENT = 4
 _MAX_BAR_COLUMNS = 64
@@ -46,7 +50,7 @@ _ASCII_REPLACEMENTS = (("✓", "ok"), ("→", "->"), ("✗", "refused"), ("…",
 class AsciiTimelineRow(Struct, frozen=True):
     """The columns of one operation's row in the text timeline."""
 
-    number: str  # Empty if the description has a name.
+    letter: str  # Empty if the description has a name.
     client: str
     description: str
     bar: str
@@ -54,13 +58,17 @@ class AsciiTimelineRow(Struct, frozen=True):
 
 
 def format_timeline(
-    anomaly: Anomaly, calls: Mapping[int, Call], *, timed: bool = True
+    anomaly: Anomaly,
+    calls: Mapping[int, Call],
+    observations: Sequence[Op] = (),
+    *,
+    timed: bool = True,
 ) -> list[str]:
     """Format an anomaly's counterexample as lines of ASCII text.
 
     Each operation has a row, in invocation order, with a bar that shows its real-time order. The
-    edges that cause the contradiction follow. If `timed` is false, times are omitted. Returns no
-    lines if `calls` has none of the operations.
+    cycle that causes the contradiction follows, and may refer to events among `observations`. If
+    `timed` is false, times are omitted. Returns no lines if `calls` has none of the operations.
     """
     involved = sorted({*anomaly.counterexample, anomaly.violating_op})
     op_indices = [index for index in involved if index in calls][-MAX_TIMELINE_OPS:]
@@ -72,13 +80,15 @@ def format_timeline(
     description_width = max(len(row.description) for row in rows)
     bar_width = max(len(row.bar) for row in rows)
     table = [
-        f"{row.number}  {row.client:<{client_width}}  {row.description:<{description_width}}  "
+        f"{row.letter}  {row.client:<{client_width}}  {row.description:<{description_width}}  "
         f"{row.bar:<{bar_width}}  {row.remark}"
         for row in rows
     ]
 
-    row_numbers = {index: number for number, index in enumerate(op_indices, 1)}
-    footer = [*describe_edges(anomaly, row_numbers), *(_to_ascii(note) for note in anomaly.notes)]
+    footer = [
+        *describe_edges(anomaly, calls, observations),
+        *(_to_ascii(note) for note in anomaly.notes),
+    ]
     return [_format_heading(anomaly, len(op_indices)), *(line.rstrip() for line in table), *footer]
 
 
@@ -136,8 +146,9 @@ def _build_rows(
     column = {(i, is_end): position * step for position, (_, is_end, i) in enumerate(events)}
     last_column = len(events) * step
     has_multiple_keys = len({value_key(calls[i].invoke.key) for i in op_indices}) > 1
+    names = name_anomaly_ops(anomaly)
     rows = []
-    for number, i in enumerate(op_indices, 1):
+    for i in op_indices:
         start = column[i, 0]
         end = column.get((i, 1), last_column)
         fill = "=" if i == anomaly.violating_op else "-"
@@ -149,9 +160,9 @@ def _build_rows(
         )
         operation = _to_ascii(key_prefix + format_op_label(anomaly, calls[i]))
         remark = _format_remark(anomaly, i, calls[i], timed)
-        number_text = "" if anomaly.op_names else f"{number:>2}"
+        letter = "" if anomaly.op_names else f"{names[i]:>2}"
         rows.append(
-            AsciiTimelineRow(number_text, _to_ascii(format_route(calls[i])), operation, bar, remark)
+            AsciiTimelineRow(letter, _to_ascii(format_route(calls[i])), operation, bar, remark)
         )
     return rows
 
@@ -169,35 +180,25 @@ def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str
     return "; ".join(filter(None, remarks))
 
 
-def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str]:
-    """Return a line for each dependency edge whose two operations are shown.
+def describe_edges(
+    anomaly: Anomaly, calls: Mapping[int, Call], observations: Sequence[Op] = ()
+) -> list[str]:
+    """Return a line for each step of an anomaly's proof.
 
-    `row_numbers` maps history indices to the numbers by which the lines refer to operations. The
-    proof of a transaction anomaly uses names instead, and is always complete.
+    The lines refer to operations by their names, and describe the events among `observations`.
     """
     if anomaly.proof:
         return _describe_proof(anomaly)
-    folds = {(fold.source, fold.target): fold for fold in anomaly.folded_chains}
-    lines: dict[str, None] = {}
-    real_time_count = sum(edge.kind == "rt" for edge in anomaly.edges)
-    for edge in anomaly.edges:
-        if edge.kind == "rt" and real_time_count > MAX_REAL_TIME_EDGES:
-            continue
-        if edge.source not in row_numbers or edge.target not in row_numbers:
-            continue
-        kind_name, meaning = EDGE_STYLES.get(edge.kind, ("", edge.kind, ""))[1:]
-        label = edge.label if edge.kind not in VALUE_LABELED_KINDS else ""
-        reason = label or meaning or kind_name
-        fold = folds.get((edge.source, edge.target))
-        pair = f"{row_numbers[edge.source]:>2} before {row_numbers[edge.target]}"
-        lines[
-            f"{pair} ({kind_name}): {_to_ascii(_describe_cas_chain(fold) if fold else reason)}"
-        ] = None
-    if real_time_count > MAX_REAL_TIME_EDGES:
-        lines["real time: the bars show which operations returned before others were invoked"] = (
-            None
+    items = describe_proof_items(anomaly, calls, observations)
+    lines = []
+    for edge in get_cycle(anomaly):
+        source = items[edge.source].name or items[edge.source].text
+        target = items[edge.target].name or items[edge.target].text
+        kind = get_edge_kind(edge.kind)
+        lines.append(
+            _to_ascii(f"{source} before {target} ({kind.term}): {edge.label or kind.words}")
         )
-    return list(lines)
+    return lines
 
 
 def _describe_proof(anomaly: Anomaly) -> list[str]:
@@ -208,10 +209,6 @@ def _describe_proof(anomaly: Anomaly) -> list[str]:
     if conclusion := format_conclusion(anomaly):
         lines.insert(0, _to_ascii(conclusion))
     return lines
-
-
-def _describe_cas_chain(fold: FoldedChain) -> str:
-    return f"a chain of {len(fold.ops)} compare-and-sets leads from one operation to the other"
 
 
 def _to_ascii(text: str) -> str:
@@ -233,14 +230,20 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
         "verified": anomaly.verified,
         "counterexample": [_call_to_dict(anomaly, i, calls[i]) for i in op_indices],
         "edges": [
-            {"source": e.source, "target": e.target, "kind": e.kind, "label": e.label}
+            {
+                "source": e.source,
+                "target": e.target,
+                "kind": e.kind,
+                "label": e.label,
+                "evidence": list(e.evidence),
+            }
             for e in anomaly.edges
         ],
         "folded_chains": [
             {"source": f.source, "target": f.target, "ops": list(f.ops)}
             for f in anomaly.folded_chains
         ],
-        "op_names": [{"op": op, "name": name} for op, name in anomaly.op_names],
+        "op_names": [{"op": op, "name": name} for op, name in name_anomaly_ops(anomaly).items()],
         "start_states": list(anomaly.start_states),
         "window": list(anomaly.window),
         "notes": list(anomaly.notes),
@@ -287,7 +290,8 @@ def format_anomalies(history: History, result: CheckResult) -> list[str]:
     for index, anomaly in enumerate(anomalies):
         if index:
             text_lines += ["", sanitize_line(anomaly.description)]
-        text_lines += format_timeline(anomaly, calls, timed=history.is_timed)
+        events = find_related_observations(anomaly, history)
+        text_lines += format_timeline(anomaly, calls, events, timed=history.is_timed)
     return text_lines
 
 

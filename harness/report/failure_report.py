@@ -31,6 +31,7 @@ from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
+    format_client,
     format_op_error,
     format_time,
     format_unquoted,
@@ -59,6 +60,7 @@ from weaklink.harness.report.plots.swimlanes import (
     index_calls,
     select_counterexample_ops,
 )
+from weaklink.harness.report.proof_steps import name_anomaly_ops
 from weaklink.harness.report.proof_text import format_op_label
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.stacks import ReportedStacks, select_stacks
@@ -128,7 +130,9 @@ class ReportedOperation(Struct, frozen=True):
     """
 
     index: int
+    name: str
     process: int | str
+    client: str
     node: str
     key: str
     description: str
@@ -407,6 +411,7 @@ def _describe_operations(
 ) -> tuple[ReportedOperation, ...]:
     """Return the failure report's entry for each operation of an anomaly's counterexample."""
     positions = dict(anomaly.position_labels)
+    names = name_anomaly_ops(anomaly)
     operations = []
     violation = sanitize_line(anomaly.violation_label) or "cannot be linearized"
     for index in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
@@ -416,14 +421,16 @@ def _describe_operations(
         if not position_text and position not in (UNSET, None):
             position_text = _format_position(position)
         if anomaly.op_names:
-            description = format_op_label(anomaly, call)
+            description = format_op_label(anomaly, call).removeprefix(f"{names.get(index)}: ")
         else:
             description = _describe_call_in_full(call)
 
         operations.append(
             ReportedOperation(
                 index=index,
+                name=names.get(index, ""),
                 process=call.invoke.process,
+                client=format_client(call.invoke),
                 node=call.served_by,
                 key="" if call.invoke.key is UNSET else format_unquoted(call.invoke.key),
                 description=description,
@@ -467,24 +474,21 @@ def _describe_conflict(
 ) -> tuple[str, ...]:
     """Return lines that explain why the counterexample's operations cannot be ordered.
 
-    The lines refer to operations by their numbers in the report. Related observations and the
+    The lines refer to operations by their names in the report. Related observations and the
     anomaly's notes follow.
     """
     op_indices = select_counterexample_ops(anomaly, calls, MAX_OPERATIONS)
-    lines = [
-        line.strip()
-        for line in describe_edges(anomaly, {i: n for n, i in enumerate(op_indices, 1)})
-    ]
+    observations = find_related_observations(anomaly, history)
+    lines = describe_edges(anomaly, calls, observations)
     if (
         omitted := len({*anomaly.counterexample, anomaly.violating_op})
         - len(op_indices)
         + anomaly.omitted_op_count
     ):
         lines.append(f"{omitted:,} more operations are part of the contradiction")
-    observations = find_related_observations(anomaly, history)
     lines += [
         f"a client saw {op.f} {format_unquoted(op.value, MAX_LINE_CHARS)} at {format_time(op.time)}"
-        for op in observations
+        for op in observations[-MAX_OPERATIONS:]
     ]
     return (
         *lines,

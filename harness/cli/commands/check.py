@@ -502,8 +502,7 @@ def _format_linearization(linearization: Sequence[Mapping[str, Any]]) -> list[st
             continue
         lines += ["", f"Linearization{subject}, verified against the model:"]
         rows = [
-            (f"line {step['line']}", f"process {step['process']}", step["description"])
-            for step in entry["steps"]
+            (f"line {step['line']}", step["client"], step["description"]) for step in entry["steps"]
         ]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         for number, (row, step) in enumerate(zip(rows, entry["steps"], strict=True), 1):

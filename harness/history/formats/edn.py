@@ -248,6 +248,7 @@ _EXTENSION_FIELDS = (
     "served",
     "declared",
     "report",
+    "process_name",
 )
 
 

@@ -34,6 +34,7 @@ _OPTIONAL_FIELDS = frozenset(
         "served",
         "declared",
         "report",
+        "process_name",
         "error",
     }
 )
@@ -58,6 +59,7 @@ class LenientOp(Struct, kw_only=True, gc=False):
     served: Any = UNSET
     declared: Any = UNSET
     report: Any = UNSET
+    process_name: Any = UNSET
 
 
 def history_from_rows(

@@ -15,13 +15,14 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.html.transaction_graph import render_transaction_graph
-from weaklink.harness.report.plots.dependency_graph import (
-    DEFAULT_EDGE_STYLE,
-    EDGE_STYLES,
-    find_shortest_cycle,
+from weaklink.harness.report.plots.swimlanes import (
+    find_related_observations,
+    get_return_time,
+    select_counterexample_ops,
 )
-from weaklink.harness.report.plots.swimlanes import get_return_time, select_counterexample_ops
+from weaklink.harness.report.proof_steps import ProofItem, describe_proof_items, get_cycle
 from weaklink.harness.store.recording_focus import find_stuck_time
 
 MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.
@@ -85,11 +86,12 @@ class PageAnomaly(Struct, frozen=True):
 
 
 class CycleStep(Struct, frozen=True):
-    """An operation of a dependency cycle, and why it must precede the next one."""
+    """An operation or event of a dependency cycle, and why it must precede the next one."""
 
     op: int
     edge_name: str
     reason: str
+    evidence: tuple[int, ...]
 
 
 class AnomalyView(Struct, frozen=True):
@@ -98,6 +100,7 @@ class AnomalyView(Struct, frozen=True):
     Attributes:
         description: The checker's explanation. It may have several lines.
         op_labels: The text and the route of each named operation, by invocation index.
+        event_labels: The text of each event in the proof, by its index.
         graph: The HTML of a transaction graph, which replaces `cycle`, or "".
         remedy: What the user can do about an unknown verdict or an error, or "".
     """
@@ -106,13 +109,14 @@ class AnomalyView(Struct, frozen=True):
     description: str
     notes: Sequence[str] = ()
     op_labels: Mapping[int, tuple[str, str]] = {}
+    event_labels: Mapping[int, str] = {}
     cycle: Sequence[CycleStep] = ()
     graph: str = ""
     remedy: str = ""
 
 
 def build_anomaly_view(
-    title: str, anomaly: Anomaly, calls: Mapping[int, Call], end: Nanos
+    title: str, anomaly: Anomaly, calls: Mapping[int, Call], history: History
 ) -> AnomalyView:
     """Describe a counterexample.
 
@@ -120,11 +124,12 @@ def build_anomaly_view(
         title: Its heading.
         anomaly: The checker's counterexample.
         calls: The history's client operations, by invocation index.
-        end: The end of the history.
+        history: The run's history.
     """
-    cycle = _build_cycle_steps(anomaly, calls)
+    items = describe_proof_items(anomaly, calls, find_related_observations(anomaly, history))
+    cycle = _build_cycle_steps(anomaly)
     indices = set(select_counterexample_ops(anomaly, calls, MAX_COUNTEREXAMPLE_OPS))
-    indices.update(step.op for step in cycle)
+    indices.update(index for step in cycle for index in (step.op, *step.evidence) if index in calls)
     indices.update(index for index, _ in anomaly.op_names if index in calls)
     violating_call = calls.get(anomaly.violating_op)
     page_anomaly = PageAnomaly(
@@ -135,20 +140,21 @@ def build_anomaly_view(
         op_names=dict(anomaly.op_names),
         observations=anomaly.observations,
         linearizations=tuple(
-            _build_linearization(linearization, calls, end)
+            _build_linearization(linearization, calls, history.end_time)
             for linearization in anomaly.partial_linearizations
         ),
     )
-    positions = dict(anomaly.position_labels)
     op_labels = {}
     for index in page_anomaly.list_named_ops():
-        route = ", ".join(filter(None, [format_route(calls[index]), positions.get(index)]))
-        op_labels[index] = format_call_label(calls[index]), sanitize_line(route)
+        call = calls[index]
+        item = items.get(index) or ProofItem("", format_call_label(call), format_route(call))
+        op_labels[index] = item.label, sanitize_line(item.origin)
     return AnomalyView(
         page_anomaly,
         sanitize_line(anomaly.description),
         notes=_list_notes(anomaly, indices),
         op_labels=op_labels,
+        event_labels={index: item.label for index, item in items.items() if index not in calls},
         cycle=cycle,
         graph=render_transaction_graph(anomaly, calls),
     )
@@ -198,18 +204,13 @@ def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:
     return [sanitize_line(note) for note in notes]
 
 
-def _build_cycle_steps(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[CycleStep]:
-    """Return the steps of an anomaly's shortest dependency cycle, or [] if it has none."""
-    cycle = find_shortest_cycle(anomaly)
-    if len(cycle) < 2 or not all(index in calls for index in cycle):
-        return []
-    edges = {(edge.source, edge.target): edge for edge in anomaly.edges}
-    steps = []
-    for source, target in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
-        edge = edges[source, target]
-        _, name, meaning = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)
-        steps.append(CycleStep(source, name or edge.kind, sanitize_line(edge.label) or meaning))
-    return steps
+def _build_cycle_steps(anomaly: Anomaly) -> list[CycleStep]:
+    return [
+        CycleStep(
+            edge.source, get_edge_kind(edge.kind).title, sanitize_line(edge.label), edge.evidence
+        )
+        for edge in get_cycle(anomaly)
+    ]
 
 
 def _build_linearization(

@@ -22,6 +22,7 @@ from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import (
     CallDescription,
     describe_call,
+    format_client,
     format_op_error,
     format_unquoted,
     sanitize_line,
@@ -298,7 +299,7 @@ def _build_operation(call: Call, run_end: Nanos) -> PageOperation:
     description = describe_call(call)
     return PageOperation(
         index=op.index,
-        process=sanitize_line(f"process {op.process}"),
+        process=format_client(op),
         node=sanitize_line(call.served_by),
         start=op.time,
         end=call.completion.time if call.completion else run_end,
@@ -348,13 +349,12 @@ def _mark_client_events(observations: Sequence[Op], calls: Sequence[Call]) -> It
     for call in calls:
         op = call.last_op
         if op.error == CLIENT_DIED:
-            yield PageMark(
-                op.time, sanitize_line(f"process {op.process}"), "crashes", is_fault=True
-            )
+            yield PageMark(op.time, format_client(call.invoke), "crashes", is_fault=True)
     if events := list_observations(observations):
+        clients = {call.invoke.process: format_client(call.invoke) for call in calls}
         for mark in build_marks(events, calls):
             text = f"{mark.kind}: {mark.text}"
-            yield PageMark(mark.time, f"process {mark.process}", text, mark.index)
+            yield PageMark(mark.time, clients[mark.process], text, mark.index)
 
 
 def _mark_node_events(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator[PageMark]:

@@ -220,7 +220,7 @@ def _build_views(
         if is_invalid and result.anomalies:
             for anomaly in result.anomalies[:remaining]:
                 title = format_anomaly_title(name, anomaly)
-                views.append(build_anomaly_view(title, anomaly, calls, history.end_time))
+                views.append(build_anomaly_view(title, anomaly, calls, history))
                 remaining -= 1
         elif name in failures or (is_invalid and name in outcomes):
             title = describe_outcome(name, outcomes[name])

@@ -1,33 +1,46 @@
-"""Plot an anomaly: the conflicting operations, the active faults and the dependency graph."""
+"""Plot an anomaly: the operations of its proof in time, and the cycle that rules out every order.
+
+The plot has only the counterexample, and the faults, events and pauses that may explain it. The
+other operations are on the run's page. Its height follows from its content, so no text is cut off.
+"""
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
-from msgspec.structs import replace
+from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
-from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.analysis.fault_intervals import EPOCH_KIND, FaultInterval, exclude_epochs
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly
-from weaklink.harness.history.formatting import format_time, sanitize_line
+from weaklink.harness.history.formatting import (
+    format_client,
+    format_precise_time,
+    format_unquoted,
+    pluralize,
+    sanitize_line,
+)
 from weaklink.harness.history.history import Call
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import FAIL, INFO, OK, Op
 from weaklink.harness.report.ascii_timeline import EARLY_EFFECT_NOTE, describe_start_states
-from weaklink.harness.report.plots import dependency_graph, panels
+from weaklink.harness.report.edge_kinds import get_edge_kind
+from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.canvas import (
-    OUTCOME_LABELS,
-    PiecewiseTimeScale,
     add_point_axes,
     build_time_scale,
     create_figure,
-    measure_text,
     save_figure,
-    truncate_to_width,
     use_plot_style,
-    wrap_to_width,
+)
+from weaklink.harness.report.plots.dependency_graph import ARROW_WIDTH, draw_cycle
+from weaklink.harness.report.plots.lanes import (
+    IntervalShape,
+    Lane,
+    LaneInterval,
+    draw_lanes,
+    outline_diamond,
+    outline_open_bar,
 )
 from weaklink.harness.report.plots.palette import (
     GRID_COLOR,
@@ -35,38 +48,42 @@ from weaklink.harness.report.plots.palette import (
     OUTCOME_COLORS,
     RED,
     TEXT_COLOR,
+    get_fault_color,
 )
+from weaklink.harness.report.plots.sketch import Area, Font, ShapeStyle, Sketch
 from weaklink.harness.report.plots.swimlanes import (
-    BAR_FONT_SIZE,
     MARK_COLORS,
-    MARK_LABELS,
-    MARKERS,
-    ObservationMark,
-    OperationBar,
-    Swimlane,
+    WATCH_EVENT_MARK,
     build_marks,
     get_return_time,
-    lay_out_lanes,
-    lay_out_marks,
     select_counterexample_ops,
-    select_plot_calls,
 )
 from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
+from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
 
 WIDTH = 1008.0  # In points; 1400 pixels.
-HEIGHT = 504.0  # 700 pixels.
+MAX_OPS_WITHOUT_CYCLE = 26  # A cycle is always drawn with all its operations.
+NO_CYCLE_NOTE = "No cycle of required orders proves this violation, so no arrows are drawn."
 _MARGIN = 22.0
-_LABEL_WIDTH = 116.0  # The width of the lane labels.
-_BAR_HEIGHT = 17.0
-_ROW_HEIGHT = 12.5
-_TAG_HEIGHT = 15.0
-_MARK_HEIGHT = 12.0
-_FOOTER_HEIGHT = 88.0  # Below the lanes: the time axis, the legend and notes.
-_MAX_STRIPS = 8
-_MAX_NOTES = 4
+_LANES_LEFT = 118.0
+_LANES_RIGHT = 590.0  # If a cycle is drawn next to them.
+_CYCLE_LEFT = 624.0
+_MAX_FAULTS = 6
+_MAX_EPOCHS = 3
+_TITLE_FONT = Font(15, weight="bold")
+_DESCRIPTION_FONT = Font(11)
+_HEADING_FONT = Font(11, weight="bold")
+_NOTE_FONT = Font(9, MUTED_COLOR)
+_TICK_FONT = Font(8, MUTED_COLOR)
+_OP_FONT = Font(9.5, "black", "bold")
+_CONTEXT_FONT = Font(8.5)
+_EVENT_COLOR = MARK_COLORS[WATCH_EVENT_MARK]
+_PERIOD_STYLE = ShapeStyle(get_fault_color("pause"))
+_OUTCOME_MEANINGS = {
+    OK: "succeeded (✓), or returned a value (→)",
+    INFO: "no answer (?): may take effect at any later time",
+    FAIL: "failed (✗): had no effect",
+}
 
 
 def plot_anomaly(
@@ -85,379 +102,290 @@ def plot_anomaly(
     `calls` is keyed by invocation index. `observations` are the events that clients observed, such
     as watch events. If `timed` is false, times are line numbers in the history.
     """
+    sketch = Sketch()
+    top = _add_header(sketch, title, anomaly)
+    proof_top = top
+    proof_panel = None
+    if anomaly.proof:
+        proof_panel = TransactionGraphPanel(anomaly, calls, WIDTH - 2 * _MARGIN)
+        top += proof_panel.height + _MARGIN
+
+    cycle = () if anomaly.proof else get_cycle(anomaly)
+    right = _LANES_RIGHT if cycle else WIDTH - _MARGIN
+    timeline = _AnomalyTimeline(anomaly, calls, faults, observations, right, timed)
+    bottom = timeline.draw(sketch, top)
+    legend = timeline.list_legend_entries()
+    for kind in dict.fromkeys(get_edge_kind(edge.kind) for edge in cycle):
+        legend.append(_LegendEntry(kind.title, ShapeStyle(kind.color), None))
+    bottom = _add_legend(sketch, legend, bottom + 10, right) + 4
+    for note in [*timeline.list_footnotes(), *anomaly.notes]:
+        text = sanitize_line(note)
+        bottom = sketch.add_paragraph(_MARGIN, bottom + 2, right - _MARGIN, text, _NOTE_FONT)
+    if cycle:
+        marked = (anomaly.violating_op, *anomaly.similar_ops)
+        corner = (_CYCLE_LEFT, top)
+        cycle_bottom = draw_cycle(sketch, cycle, timeline.items, marked, corner, WIDTH - _MARGIN)
+        bottom = max(bottom, cycle_bottom)
+
+    height = bottom + _MARGIN
     with use_plot_style():
-        plot = _AnomalyPlot(anomaly, calls, faults, observations, title, timed)
-        save_figure(plot.figure, path, png=png)
+        figure = create_figure(WIDTH, height)
+        sketch.draw(add_point_axes(figure, 0, 0, WIDTH, height))
+        if proof_panel:
+            proof_panel.draw(figure, _MARGIN, proof_top)
+        save_figure(figure, path, png=png)
 
 
-class _AnomalyPlot:
-    """Lays out the anomaly plot from top to bottom, and draws it into `figure`.
+def _add_header(sketch: Sketch, title: str, anomaly: Anomaly) -> float:
+    """Add the title and the description, and return where the next part may begin."""
+    width = WIDTH - 2 * _MARGIN
+    bottom = sketch.add_paragraph(_MARGIN + 13, 17, width - 13, sanitize_line(title), _TITLE_FONT)
+    sketch.add_box(Area(_MARGIN, 18, _MARGIN + 5, bottom - 1), ShapeStyle(RED))
+    description = sanitize_line(anomaly.description)
+    return sketch.add_paragraph(_MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT) + 16
 
-    `calls` is keyed by invocation index. If `timed` is false, times are line numbers.
+
+class _LegendEntry(Struct, frozen=True):
+    """A symbol and its meaning. The symbol is an arrow if `shape` is None."""
+
+    meaning: str
+    style: ShapeStyle
+    shape: IntervalShape | None
+
+
+def _add_legend(sketch: Sketch, entries: Sequence[_LegendEntry], top: float, right: float) -> float:
+    """Add the entries in as many lines as they need, and return where they end."""
+    symbol_width = 24.0
+    line_height = _NOTE_FONT.line_height + 3
+    x = _MARGIN
+    for entry in entries:
+        if x > _MARGIN and x + symbol_width + _NOTE_FONT.measure(entry.meaning) > right:
+            x = _MARGIN
+            top += line_height
+        y = top + _NOTE_FONT.line_height / 2
+        area = Area(x, y - 4.5, x + symbol_width - 6, y + 4.5)
+        match entry.shape:
+            case IntervalShape.BAR:
+                sketch.add_box(area, entry.style)
+            case IntervalShape.OPEN_BAR:
+                sketch.add_polygon(outline_open_bar(area), entry.style)
+            case IntervalShape.POINT:
+                sketch.add_polygon(outline_diamond(x + 9, y), entry.style)
+            case None:
+                sketch.add_arrow([(x, y), (area.right, y)], entry.style.fill, ARROW_WIDTH)
+        x = sketch.add_text(x + symbol_width, top, entry.meaning, _NOTE_FONT) + 16
+    return top + line_height
+
+
+class _AnomalyTimeline:
+    """The part of the plot that shows when things happened. It ends at the x coordinate `right`.
+
+    Attributes:
+        items: The descriptions of the anomaly's operations and events, by index in the history.
     """
 
     def __init__(
         self,
         anomaly: Anomaly,
         calls: Mapping[int, Call],
-        faults: Sequence[FaultInterval],
+        bands: Sequence[FaultInterval],
         observations: Sequence[Op],
-        title: str,
+        right: float,
         timed: bool,
     ) -> None:
-        self.anomaly = anomaly
-        self.calls = calls
-        self.timed = timed
-        self.counterexample = frozenset(select_counterexample_ops(anomaly, calls))
-        has_graph = bool(anomaly.edges) and not anomaly.proof  # A proof goes above the lanes.
-        self.left = _MARGIN + _LABEL_WIDTH
-        self.right = 600.0 if has_graph else WIDTH - _MARGIN
-        observation_times = [op.time for op in observations if op.index in anomaly.observations]
-        start, end = self.window = compute_time_window(anomaly, calls, observation_times)
-        shown_calls = select_plot_calls(anomaly, calls, self.window)
-        self.scale = _build_window_scale(
-            self.window, self.counterexample, shown_calls, self.left + 8, self.right - 14
-        )
-        self.lanes = lay_out_lanes(
-            shown_calls,
-            self.counterexample,
-            self._time_to_x,
-            self.left,
-            self.right,
-            anomaly.op_names,
-        )
-        self.marks = build_marks(
-            [op for op in observations if start <= op.time <= end], shown_calls
-        )
-        visible_faults = panels.select_overlapping(faults, start, end)
-        self.fault_rows = _select_fault_rows(
-            [_add_start_to_label(band, start, timed) for band in visible_faults],
-            calls.get(anomaly.violating_op),
-        )
-        self.omitted_faults = len(visible_faults) - sum(map(len, self.fault_rows))
-        sentence = wrap_to_width(
-            sanitize_line(anomaly.description), WIDTH - 2 * _MARGIN, 11, max_lines=4
-        )
-        notes = [
-            line
-            for note in anomaly.notes[:_MAX_NOTES]
-            for line in wrap_to_width(sanitize_line(note), WIDTH - 2 * _MARGIN, 9, max_lines=2)
+        self._anomaly = anomaly
+        self._right = right
+        self._timed = timed
+        self._calls = [calls[index] for index in _select_drawn_ops(anomaly, calls)]
+        self._events = [event for event in observations if event.index in anomaly.observations]
+        self.items = describe_proof_items(anomaly, calls, self._events)
+        event_times = [event.time for event in self._events]
+        self._start, self._end = compute_time_window(anomaly, calls, event_times)
+        self._ticks = sorted(set(_list_times(anomaly, self._calls, event_times)))
+        self._scale = build_time_scale([self._start, *self._ticks, self._end], _LANES_LEFT, right)
+
+        visible = panels.select_overlapping(bands, self._start, self._end)
+        violating_call = calls.get(anomaly.violating_op)
+        violation_time = violating_call.invoke.time if violating_call else self._end
+        faults = exclude_epochs(visible)
+        self._faults = _select_nearest(faults, violation_time, _MAX_FAULTS)
+        self._omitted_fault_count = len(faults) - len(self._faults)
+        epochs = [band for band in visible if band.kind == EPOCH_KIND]
+        self._epochs = _select_nearest(epochs, violation_time, _MAX_EPOCHS)
+
+    def draw(self, sketch: Sketch, top: float) -> float:
+        """Add the lanes and the time axis to a sketch, and return where they end."""
+        width = self._right - _MARGIN
+        top = sketch.add_paragraph(_MARGIN, top, width, "What happened", _HEADING_FONT)
+        explanation = "Each bar runs from a request to its answer."
+        if self._timed and not self._scale.is_linear:
+            explanation += " Time is in order, but not to scale."
+        top = sketch.add_paragraph(_MARGIN, top, width, explanation, _NOTE_FONT) + 8
+
+        context = [
+            Lane(name, "", [self._build_band_interval(band) for band in bands])
+            for name, bands in (("roles", self._epochs), ("faults", self._faults))
+            if bands
         ]
-        self.top = 46 + 16.0 * len(sentence) + 13.0 * len(notes) + 12
-        proof_top = self.top
-        proof_panel = None
-        if anomaly.proof:
-            proof_panel = TransactionGraphPanel(anomaly, calls, WIDTH - 2 * _MARGIN)
-            self.top += proof_panel.height + _MARGIN
-        self.lanes_top = self.top + panels.STRIP_HEIGHT * max(len(self.fault_rows), 1) + 6
-        marked_processes = frozenset(mark.process for mark in self.marks)
-        self.lane_heights = _compute_lane_heights(
-            self.lanes,
-            anomaly.violating_op,
-            marked_processes,
-            HEIGHT - self.lanes_top - _FOOTER_HEIGHT,
-        )
-        self.lanes_bottom = self.lanes_top + sum(self.lane_heights)
-        self.height = max(HEIGHT, self.lanes_bottom + _FOOTER_HEIGHT)
-        self.figure = create_figure(WIDTH, self.height)
-        self.axes: Axes = add_point_axes(self.figure, 0, 0, WIDTH, self.height)
-        self._draw_header(title, sentence, notes)
-        self._draw_faults(visible_faults)
-        self._draw_lanes()
-        self._draw_time_axis()
-        self._draw_footer(len(shown_calls))
-        if proof_panel is not None:
-            proof_panel.draw(self.figure, _MARGIN, proof_top)
-        if has_graph:
-            box = (self.right + 34, self.top - 4, WIDTH - _MARGIN, self.height - 16)
-            dependency_graph.draw_dependency_graph(self.axes, anomaly, calls, box)
+        area = Area(_LANES_LEFT, top, self._right, top)
+        clients_top = draw_lanes(sketch, context, _MARGIN, area)
+        area = Area(_LANES_LEFT, clients_top, self._right, clients_top)
+        bottom = draw_lanes(sketch, self._build_client_lanes(), _MARGIN, area)
+        for band in panels.merge_bands(self._faults):
+            left, right = panels.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
+            sketch.add_shading(Area(left, clients_top, right, bottom), get_fault_color(band.kind))
+        for time in self._ticks:
+            sketch.add_guide(self._scale(time), clients_top, bottom + 4, GRID_COLOR)
+        return self._add_axis(sketch, bottom)
 
-    def _time_to_x(self, time: Nanos) -> float:
-        """Convert a time to an x coordinate, clamped to the plotted time range."""
-        start, end = self.window
-        if time < start:
-            return self.left
-        if time > end:
-            return self.right
-        return self.scale(time)
+    def _add_axis(self, sketch: Sketch, y: float) -> float:
+        """Add the axis, with as many of its times as there is space for."""
+        sketch.add_line([(_LANES_LEFT, y), (self._right, y)], MUTED_COLOR, 0.9)
+        free_x = _MARGIN
+        previous = ""
+        for time in self._ticks:
+            text = self._format_time(time)
+            width = _TICK_FONT.measure(text)
+            left = min(self._scale(time) - width / 2, self._right + 10 - width)
+            if text != previous and left >= free_x:
+                free_x = sketch.add_text(left, y + 6, text, _TICK_FONT) + 8
+                previous = text
+        return y + 6 + _TICK_FONT.line_height
 
-    def _draw_header(self, title: str, sentence: Sequence[str], notes: Sequence[str]) -> None:
-        """Draw the title, the lines of the anomaly's description (`sentence`), and notes."""
-        axes = self.axes
-        axes.add_artist(_make_rectangle(_MARGIN, 18, 5, 18, RED, "none", 0))
-        text = truncate_to_width(sanitize_line(title), WIDTH - 2 * _MARGIN - 14, 15, "bold")
-        axes.text(_MARGIN + 13, 27, text, size=15, weight="bold", va="center")
-        for i, line in enumerate(sentence):
-            axes.text(_MARGIN, 54 + 16 * i, line, size=11, va="center", color=TEXT_COLOR)
-        notes_top = 54 + 16 * len(sentence) - 1
-        for i, note in enumerate(notes):
-            axes.text(_MARGIN, notes_top + 13 * i, note, size=9, va="center", color=MUTED_COLOR)
+    def _format_time(self, time: Nanos) -> str:
+        return format_precise_time(time) if self._timed else f"line {time}"
 
-    def _draw_faults(self, faults: Sequence[FaultInterval]) -> None:
-        """Draw a labeled strip for each fault, and shade its interval behind the operations."""
-        span = (self.left, self.right)
-        panels.draw_fault_strips(self.axes, self.fault_rows, self._time_to_x, *span, self.top)
-        y_range = (self.lanes_top - 6, self.lanes_bottom)
-        panels.draw_fault_shading(self.axes, faults, self._time_to_x, span, y_range)
-        caption = "active faults" if exclude_epochs(faults) else "no active faults"
-        caption += f" (+{self.omitted_faults})" if self.omitted_faults else ""
-        y = self.top + panels.STRIP_HEIGHT / 2 - 0.5
-        self.axes.text(_MARGIN, y, caption, size=8, va="center", color=MUTED_COLOR)
+    def _build_band_interval(self, band: FaultInterval) -> LaneInterval:
+        label = band.label
+        if band.start < self._start:
+            label += f", since {self._format_time(band.start) if band.start else 'the start'}"
+        left, right = panels.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
+        style = ShapeStyle(get_fault_color(band.kind), "white", 0.8)
+        return LaneInterval(left, right, label, _CONTEXT_FONT, style)
 
-    def _draw_lanes(self) -> None:
-        """Draw the row of each client process, with lines between the rows."""
-        y = self.lanes_top
-        bottom = self.lanes_bottom
-        for lane, height in zip(self.lanes, self.lane_heights, strict=True):
-            self._draw_lane(lane, y, height)
-            y += height
-            if y < bottom - 1:
-                self.axes.plot([_MARGIN, self.right], [y, y], color=GRID_COLOR, lw=0.5, zorder=0.4)
+    def _build_client_lanes(self) -> list[Lane]:
+        """Return a lane for each client, in the order of their first operations."""
+        process_by_event = {
+            mark.index: mark.process for mark in build_marks(self._events, self._calls)
+        }
+        lanes = []
+        for process in dict.fromkeys(call.invoke.process for call in self._calls):
+            calls = [call for call in self._calls if call.invoke.process == process]
+            intervals = [self._build_op_interval(call) for call in calls]
+            for period in self._anomaly.client_periods:
+                if period.process == process:
+                    span = (self._scale(period.start), self._scale(period.end))
+                    label = sanitize_line(period.label)
+                    intervals.append(LaneInterval(*span, label, _CONTEXT_FONT, _PERIOD_STYLE))
+            events = [
+                event for event in self._events if process_by_event.get(event.index) == process
+            ]
+            intervals += map(self._build_event_interval, events)
+            nodes = ", ".join(dict.fromkeys(call.served_by for call in calls if call.served_by))
+            detail = sanitize_line(f"through {nodes}") if nodes else ""
+            lanes.append(Lane(format_client(calls[0].invoke), detail, intervals))
 
-    def _draw_lane(self, lane: Swimlane, top: float, height: float) -> None:
-        """Draw one client process's row: its label, operations and observed events."""
-        has_tag = any(bar.call.invoke.index == self.anomaly.violating_op for bar in lane.bars)
-        marks = [mark for mark in self.marks if mark.process == lane.process]
-        space_below = (_TAG_HEIGHT if has_tag else 0) + (_MARK_HEIGHT if marks else 0)
-        content_height = lane.text_rows * _ROW_HEIGHT + _BAR_HEIGHT + space_below
-        # The vertical center of the bars.
-        y = top + (height - content_height) / 2 + lane.text_rows * _ROW_HEIGHT + _BAR_HEIGHT / 2
-        style: dict[str, Any] = (
-            {"weight": "bold"} if lane.is_highlighted else {"color": MUTED_COLOR}
-        )
-        text = truncate_to_width(
-            lane.label, _LABEL_WIDTH - 4, 8.5, "bold" if lane.is_highlighted else "normal"
-        )
-        self.axes.text(_MARGIN, y, text, size=8.5, va="center", **style)
-        for bar in sorted(lane.bars, key=lambda bar: bar.call.invoke.index in self.counterexample):
-            self._draw_bar(bar, y)
-        if marks:
-            self._draw_marks(marks, y + _BAR_HEIGHT / 2 + space_below - _MARK_HEIGHT / 2)
+        other_events = [event for event in self._events if event.index not in process_by_event]
+        for session in dict.fromkeys(event.session for event in other_events):
+            events = [event for event in other_events if event.session == session]
+            intervals = [self._build_event_interval(event) for event in events]
+            lanes.append(Lane(f"session {format_unquoted(session)}", "", intervals))
+        return lanes
 
-    def _draw_marks(self, marks: Sequence[ObservationMark], y: float) -> None:
-        """Draw markers for one client's watch and session events, at height `y`."""
-        highlighted = self.anomaly.observations
-        for placement in lay_out_marks(
-            marks, self._time_to_x, (self.left, self.right), 7.5, highlighted
-        ):
-            mark = placement.mark
-            weight = "bold" if placement.mark.index in highlighted else "normal"
-            style: dict[str, Any] = {"color": MARK_COLORS[mark.kind], "zorder": 5}
-            self.axes.plot(
-                [placement.x], [y], marker=MARKERS[mark.kind], ms=4.5, ls="none", **style
-            )
-            if placement.text:
-                style["weight"] = weight
-                self.axes.text(placement.text_x, y, placement.text, size=7.5, va="center", **style)
-
-    def _draw_bar(self, bar: OperationBar, y: float) -> None:
-        """Draw an operation as a horizontal bar, highlighted if it is in the counterexample."""
-        index = bar.call.invoke.index
-        is_bold = index in self.counterexample
-        is_violation = index == self.anomaly.violating_op
-        color = OUTCOME_COLORS[bar.call.outcome]
-        half_height = _BAR_HEIGHT / 2 if is_bold else _BAR_HEIGHT / 2 - 3
-        is_red = is_violation or index in self.anomaly.similar_ops
-        if is_red:
-            edge_color = RED
-            line_width = 2.6
-        elif is_bold:
-            edge_color = TEXT_COLOR
-            line_width = 1.1
+    def _build_op_interval(self, call: Call) -> LaneInterval:
+        anomaly = self._anomaly
+        index = call.invoke.index
+        fill = OUTCOME_COLORS[call.outcome]
+        if index == anomaly.violating_op or index in anomaly.similar_ops:
+            style = ShapeStyle(fill, RED, 2.2)
         else:
-            edge_color = "none"
-            line_width = 0.0
-        is_response_ignored = index in self.anomaly.optional_ops and not is_violation
-        alpha = 1.0 if is_bold else 0.45
-        zorder = 3.0 if is_bold else 2.0
-        if is_violation:
-            zorder = 4.0
+            style = ShapeStyle(fill, TEXT_COLOR, 1.0, is_dashed=index in anomaly.optional_ops)
+        tag = ""
+        if index == anomaly.violating_op:
+            tag = sanitize_line(anomaly.violation_label) or "fits no valid order"
 
-        make_shape = _make_arrow_bar if bar.is_open else _make_rounded_bar
-        patch = make_shape(
-            bar.x0, bar.x1, y, half_height, color, edge_color, line_width, alpha, zorder
-        )
-        if is_bold and is_response_ignored:
-            patch.set_linestyle((0, (3, 2)))
-        self.axes.add_artist(patch)
-        if bar.text:
-            self._draw_bar_label(bar, y, is_bold)
-        if is_violation:
-            self._draw_violation_tag(bar, y)
-            self._draw_violation_guides(bar, y)
-
-    def _draw_bar_label(self, bar: OperationBar, y: float, is_bold: bool) -> None:
-        """Draw an operation's text inside or above its bar, which is centered at height `y`."""
-        label_y = y - _BAR_HEIGHT / 2 - _ROW_HEIGHT * (bar.text_row + 0.5)
-        is_inside = bar.text_row < 0
-        outside_color = TEXT_COLOR if is_bold else MUTED_COLOR
-        self.axes.text(
-            bar.text_x,
-            y if is_inside else label_y,
-            bar.text,
-            size=BAR_FONT_SIZE,
-            ha="center",
-            va="center",
-            weight="bold" if is_bold else "normal",
-            color="black" if is_inside else outside_color,
-            zorder=6,
-        )
-        if bar.text_row > 0:
-            middle = (bar.x0 + bar.x1) / 2
-            ends = [label_y + _ROW_HEIGHT / 2 - 1, y - _BAR_HEIGHT / 2]
-            self.axes.plot([middle, middle], ends, color=MUTED_COLOR, lw=0.6, zorder=2.5)
-
-    def _draw_violation_tag(self, bar: OperationBar, y: float) -> None:
-        """Draw the red label below the violating operation."""
-        text = sanitize_line(self.anomaly.violation_label) or "cannot be linearized"
-        tag_width = measure_text(text, 8, "bold") + 12
-        end = min(bar.x1, self.right)
-        x = min(max((bar.x0 + end - tag_width) / 2, self.left), self.right - tag_width)
-        top = y + _BAR_HEIGHT / 2 + 3
-        self.axes.add_artist(
-            _make_rounded_bar(x, x + tag_width, top + 6.5, 6.5, RED, "none", 0, 1.0, 6)
-        )
-        style: dict[str, Any] = {"ha": "center", "va": "center", "color": "white", "zorder": 7}
-        self.axes.text(x + tag_width / 2, top + 6.5, text, size=8, weight="bold", **style)
-
-    def _draw_violation_guides(self, bar: OperationBar, y: float) -> None:
-        """Draw vertical dashed lines at the start and end of the violating operation."""
-        label_top = y - _BAR_HEIGHT / 2 - _ROW_HEIGHT * (max(bar.text_row, 0) + 1)
-        for x in [bar.x0] if bar.is_open else [bar.x0, bar.x1]:
-            for y_range in (
-                [self.lanes_top - 4, label_top],
-                [y + _BAR_HEIGHT / 2 + 17, self.lanes_bottom],
-            ):
-                self.axes.plot([x, x], y_range, color=RED, lw=0.8, ls=(0, (2, 3)), zorder=1)
-
-    def _draw_time_axis(self) -> None:
-        """Draw ticks at the counterexample's invocations and returns, and label the gaps."""
-        axes = self.axes
-        y = self.lanes_bottom
-        axes.plot([self.left, self.right], [y, y], color=MUTED_COLOR, lw=0.9)
-        ticks = list(zip(self.scale.times, self.scale.xs, strict=True))[1:-1]
-        last_right = self.left - 40
-        last_text = ""
-        for time, x in ticks:
-            axes.plot([x, x], [y, y + 4], color=MUTED_COLOR, lw=0.9)
-            text = format_time(time) if self.timed else f"line {time}"
-            label_width = measure_text(text, 8) + 10
-            if (
-                text != last_text
-                and x - label_width / 2 >= last_right
-                and x + label_width / 2 <= self.right + 24
-            ):
-                axes.text(x, y + 12, text, size=8, ha="center", va="center", color=MUTED_COLOR)
-                last_right = x + label_width / 2
-                last_text = text
-
-        if self.timed:
-            for (start, start_x), (end, end_x) in itertools.pairwise(ticks):
-                text = format_duration(end - start)
-                if measure_text(text, 7.5) + 12 <= end_x - start_x:
-                    self._draw_gap_label(text, start_x, end_x, y + 26)
-
-    def _draw_gap_label(self, text: str, x0: float, x1: float, y: float) -> None:
-        """Mark the interval from `x0` to `x1` on the time axis, and label it with `text`."""
-        half_width = measure_text(text, 7.5) / 2 + 3
-        middle = (x0 + x1) / 2
-        for a, b in ((x0 + 1, middle - half_width), (x1 - 1, middle + half_width)):
-            self.axes.plot([a, b], [y, y], color=GRID_COLOR, lw=0.9)
-            self.axes.plot([a, a], [y - 3, y + 3], color=GRID_COLOR, lw=0.9)
-        self.axes.text(middle, y, text, size=7.5, ha="center", va="center", color=MUTED_COLOR)
-
-    def _draw_footer(self, shown_count: int) -> None:
-        """Draw the legend and footnotes. `shown_count` is the number of operations in the plot."""
-        axes = self.axes
-        y = self.lanes_bottom + 46
-        x = self.left
-        outcomes = {bar.call.outcome for lane in self.lanes for bar in lane.bars}
-        for outcome in OUTCOME_COLORS:
-            if outcome not in outcomes:
-                continue
-            axes.add_artist(_make_rectangle(x, y - 4.5, 14, 9, OUTCOME_COLORS[outcome], "none", 0))
-            axes.text(x + 19, y, OUTCOME_LABELS[outcome], size=8, va="center", color=MUTED_COLOR)
-            x += 19 + measure_text(OUTCOME_LABELS[outcome], 8) + 16
-        for kind in MARK_COLORS:
-            if not any(mark.kind == kind for mark in self.marks):
-                continue
-            axes.plot(
-                [x + 4], [y], marker=MARKERS[kind], ms=4.5, color=MARK_COLORS[kind], ls="none"
+        item = self.items[index]
+        label = item.name if anomaly.op_names and item.name else item.label
+        position = dict(anomaly.position_labels).get(index)
+        if position:
+            label += f" · {sanitize_line(position)}"
+        start = self._scale(call.invoke.time)
+        return_time = get_return_time(call)
+        if return_time is None:
+            return LaneInterval(
+                start, self._right, label, _OP_FONT, style, IntervalShape.OPEN_BAR, tag
             )
-            axes.text(x + 12, y, MARK_LABELS[kind], size=8, va="center", color=MUTED_COLOR)
-            x += 12 + measure_text(MARK_LABELS[kind], 8) + 16
+        return LaneInterval(start, self._scale(return_time), label, _OP_FONT, style, tag=tag)
 
-        notes = [
-            _format_op_count_note(
-                shown_count, len({*self.anomaly.window_ops, *self.anomaly.counterexample})
-            )
-        ]
-        conflict_size = len(self.anomaly.counterexample) + self.anomaly.omitted_op_count
-        if len(self.counterexample) < conflict_size:
+    def _build_event_interval(self, event: Op) -> LaneInterval:
+        x = self._scale(event.time)
+        font = Font(9, _EVENT_COLOR, "bold")
+        label = self.items[event.index].label
+        return LaneInterval(x, x, label, font, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT)
+
+    def list_legend_entries(self) -> list[_LegendEntry]:
+        """Return an entry for each kind of operation and event that is drawn."""
+        entries = []
+        outcomes = {call.outcome for call in self._calls}
+        for outcome, meaning in _OUTCOME_MEANINGS.items():
+            if outcome in outcomes:
+                shape = IntervalShape.OPEN_BAR if outcome == INFO else IntervalShape.BAR
+                entries.append(_LegendEntry(meaning, ShapeStyle(OUTCOME_COLORS[outcome]), shape))
+        anomaly = self._anomaly
+        if set(anomaly.optional_ops) - {anomaly.violating_op, *anomaly.similar_ops}:
+            meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "its result does not matter"
+            style = ShapeStyle("white", TEXT_COLOR, 1.0, is_dashed=True)
+            entries.append(_LegendEntry(meaning, style, IntervalShape.BAR))
+        if self._events:
+            meaning = "an event that the client was told of"
+            entries.append(_LegendEntry(meaning, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT))
+        return entries
+
+    def list_footnotes(self) -> list[str]:
+        """Return sentences that say what the plot proves, and what it leaves out."""
+        anomaly = self._anomaly
+        notes = []
+        if not anomaly.proof and not get_cycle(anomaly):
+            notes.append(NO_CYCLE_NOTE)
+        op_count = len({*anomaly.counterexample, anomaly.violating_op}) + anomaly.omitted_op_count
+        if len(self._calls) < op_count:
             notes.append(
-                f"the last {len(self.counterexample)} of {conflict_size} conflicting operations "
-                "are bold"
+                f"Only {len(self._calls)} of the {op_count:,} operations involved are drawn."
             )
-        if self.timed:
-            is_linear = self.scale.is_linear
-            notes.append("time is to scale" if is_linear else "time is not to scale")
-        text = truncate_to_width(" · ".join(notes), self.right - self.left, 8)
-        axes.text(self.left, y + 15, text, size=8, va="center", color=MUTED_COLOR)
-        explanation = truncate_to_width(
-            _format_counterexample_note(self.anomaly, len(self.counterexample)),
-            self.right - self.left,
-            8,
-        )
-        axes.text(self.left, y + 29, explanation, size=8, va="center", color=MUTED_COLOR)
+        elif anomaly.verified:
+            start = describe_start_states(anomaly.start_states)
+            notes.append(f"These operations have no valid order{start}.")
+        if self._omitted_fault_count:
+            omitted = pluralize(self._omitted_fault_count, "more fault")
+            notes.append(f"The run's page shows {omitted} in this period.")
+        return notes
 
 
-def _format_counterexample_note(anomaly: Anomaly, shown_count: int) -> str:
-    """Return the footnote that explains the bold and dashed operations."""
-    notes = []
-    if (
-        anomaly.verified
-        and shown_count
-        >= len({*anomaly.counterexample, anomaly.violating_op}) + anomaly.omitted_op_count
-    ):
-        start_text = describe_start_states(anomaly.start_states)
-        qualifier = (
-            "" if anomaly.notes else ", even without the other operations"
-        )  # Notes explain the check.
-        notes.append(f"no valid order exists for the operations in bold{qualifier}{start_text}")
-    if anomaly.optional_ops:
-        dashed_meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "the result does not matter"
-        notes.append(f"dashed: {dashed_meaning}")
-    return " · ".join(notes)
+def _select_drawn_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
+    if anomaly.edges or anomaly.proof:
+        return select_counterexample_ops(anomaly, calls, len(anomaly.counterexample) + 1)
+    return select_counterexample_ops(anomaly, calls, MAX_OPS_WITHOUT_CYCLE)
 
 
-def _format_op_count_note(shown_count: int, total: int) -> str:
-    """Return the footnote that says how many of the time window's operations are plotted."""
-    if shown_count >= total:
-        return "all operations in this window are shown"
-    return f"{shown_count} of {total} operations in this window are shown"
+def _select_nearest(bands: Sequence[FaultInterval], time: Nanos, count: int) -> list[FaultInterval]:
+    """Return the `count` intervals that are nearest to `time`, in their original order."""
+    nearest = sorted(bands, key=lambda band: max(band.start - time, time - band.end, 0))[:count]
+    return [band for band in bands if band in nearest]
 
 
-def _select_fault_rows(
-    faults: Sequence[FaultInterval], violating_call: Call | None
-) -> list[list[FaultInterval]]:
-    """Pack faults into at most _MAX_STRIPS rows, preferring those active at the violation."""
-    rows = panels.pack_into_rows(faults)
-    if len(rows) <= _MAX_STRIPS or violating_call is None:
-        return rows[:_MAX_STRIPS]
-    time = violating_call.invoke.time
-    ranked = sorted(rows, key=lambda row: not panels.select_overlapping(row, time, time))
-    shown = ranked[:_MAX_STRIPS]
-    return [row for row in rows if row in shown]
-
-
-def _add_start_to_label(band: FaultInterval, start: Nanos, timed: bool) -> FaultInterval:
-    """Append ", since <time>" to a fault's label if the fault began before the plot's `start`."""
-    if band.start >= start:
-        return band
-    since = format_time(band.start) if band.start else "the start"
-    if not timed:
-        since = f"line {band.start}"
-    return replace(band, label=f"{band.label}, since {since}")
+def _list_times(
+    anomaly: Anomaly, calls: Sequence[Call], observation_times: Sequence[Nanos]
+) -> list[Nanos]:
+    """Return the times at which an operation, an event or a client's period begins or ends."""
+    times = list(observation_times)
+    for call in calls:
+        times.append(call.invoke.time)
+        return_time = get_return_time(call)
+        if return_time is not None:
+            times.append(return_time)
+    for period in anomaly.client_periods:
+        times += [period.start, period.end]
+    return times
 
 
 def compute_time_window(
@@ -468,12 +396,8 @@ def compute_time_window(
     The range covers the operations in the counterexample and all `observation_times`, which are the
     times of events such as watch events. It extends to `anomaly.plot_until` if that is set.
     """
-    times = list(observation_times)
-    for index in select_counterexample_ops(anomaly, calls):
-        times.append(calls[index].invoke.time)
-        return_time = get_return_time(calls[index])
-        if return_time is not None:
-            times.append(return_time)
+    drawn = [calls[index] for index in _select_drawn_ops(anomaly, calls)]
+    times = _list_times(anomaly, drawn, observation_times)
     if anomaly.plot_until is not None:
         times.append(anomaly.plot_until)
 
@@ -481,109 +405,3 @@ def compute_time_window(
     last = max(times, default=anomaly.window[1])
     padding = max((last - first) // 10, 1)
     return first - padding, max(last, first) + padding
-
-
-def _build_window_scale(
-    window: tuple[Nanos, Nanos],
-    counterexample: frozenset[int],
-    shown_calls: Sequence[Call],
-    left: float,
-    right: float,
-) -> PiecewiseTimeScale:
-    """Build the scale that maps the time `window` to x coordinates in the plot."""
-    calls = [call for call in shown_calls if call.invoke.index in counterexample]
-    ends = [end for call in calls if (end := get_return_time(call)) is not None]
-    return build_time_scale([*window, *(call.invoke.time for call in calls), *ends], left, right)
-
-
-def _compute_lane_heights(
-    lanes: Sequence[Swimlane],
-    violation_index: int,
-    marked_processes: frozenset[int],
-    available_height: float,
-) -> list[float]:
-    """Return the height in points of each client's row in the anomaly plot.
-
-    Each row gets the height that its contents need, plus a limited share of the unused
-    `available_height`. Rows of `marked_processes` need extra space for event markers.
-    """
-    min_heights = []
-    for lane in lanes:
-        space_below = (
-            _TAG_HEIGHT
-            if any(bar.call.invoke.index == violation_index for bar in lane.bars)
-            else 0.0
-        )
-        space_below += _MARK_HEIGHT if lane.process in marked_processes else 0.0
-        min_heights.append(lane.text_rows * _ROW_HEIGHT + _BAR_HEIGHT + space_below + 7)
-    spare = (available_height - sum(min_heights)) / max(len(min_heights), 1)
-    return [height + min(max(spare, 0.0), 34.0) for height in min_heights]
-
-
-def _make_rectangle(
-    x: float, y: float, w: float, h: float, color: str, edge_color: str, line_width: float
-) -> Any:
-    from matplotlib.patches import Rectangle
-
-    return Rectangle((x, y), w, h, facecolor=color, edgecolor=edge_color, lw=line_width)
-
-
-def _make_rounded_bar(
-    x0: float,
-    x1: float,
-    y: float,
-    half_height: float,
-    color: str,
-    edge_color: str,
-    line_width: float,
-    alpha: float,
-    zorder: float,
-) -> Any:
-    """Create a Matplotlib patch: a rounded rectangle from `x0` to `x1`, centered on `y`."""
-    from matplotlib.patches import FancyBboxPatch
-
-    radius = min(3.0, (x1 - x0) / 2.2)
-    return FancyBboxPatch(
-        (x0, y - half_height),
-        x1 - x0,
-        2 * half_height,
-        boxstyle=f"round,pad=0,rounding_size={radius:.2f}",
-        facecolor=color,
-        edgecolor=edge_color,
-        lw=line_width,
-        alpha=alpha,
-        zorder=zorder,
-    )
-
-
-def _make_arrow_bar(
-    x0: float,
-    x1: float,
-    y: float,
-    half_height: float,
-    color: str,
-    edge_color: str,
-    line_width: float,
-    alpha: float,
-    zorder: float,
-) -> Any:
-    """Create a bar with an arrowhead, for an operation that may take effect at any later time."""
-    from matplotlib.patches import Polygon
-
-    neck = max(x1 - 9, x0)
-    corners = [
-        (x0, y - half_height),
-        (neck, y - half_height),
-        (x1, y),
-        (neck, y + half_height),
-        (x0, y + half_height),
-    ]
-    return Polygon(
-        corners,
-        closed=True,
-        facecolor=color,
-        edgecolor=edge_color,
-        lw=line_width,
-        alpha=alpha,
-        zorder=zorder,
-    )

@@ -113,23 +113,36 @@ def truncate_to_width(text: str, max_width: float, font_size: float, weight: str
     return truncate(ends[fitting - 1]) if fitting else ""
 
 
-def wrap_to_width(text: str, max_width: float, font_size: float, max_lines: int = 4) -> list[str]:
-    """Wrap text at spaces to `max_width` points, and truncate it after `max_lines` lines."""
-    wrapped: list[str] = []
-    remaining = text.split()
-    while remaining and len(wrapped) < max_lines:
-        if len(wrapped) == max_lines - 1:
-            wrapped.append(truncate_to_width(" ".join(remaining), max_width, font_size))
-            break
-        count = 1
-        while (
-            count < len(remaining)
-            and measure_text(" ".join(remaining[: count + 1]), font_size) <= max_width
-        ):
-            count += 1
-        wrapped.append(truncate_to_width(" ".join(remaining[:count]), max_width, font_size))
-        remaining = remaining[count:]
-    return wrapped
+def wrap_to_width(
+    text: str,
+    max_width: float,
+    font_size: float,
+    max_lines: int | None = None,
+    *,
+    weight: str = "normal",
+) -> list[str]:
+    """Wrap text at spaces to `max_width` points. A word that is longer than a line is split.
+
+    If `max_lines` is given, the text is truncated after that many lines.
+    """
+
+    def measure(part: str) -> float:
+        return measure_text(part, font_size, weight)
+
+    lines: list[str] = []
+    for word in text.split():
+        if lines and measure(f"{lines[-1]} {word}") <= max_width:
+            lines[-1] += f" {word}"
+            continue
+        lines.append("")
+        for character in word:
+            if lines[-1] and measure(lines[-1] + character) > max_width:
+                lines.append("")
+            lines[-1] += character
+    if max_lines is not None and len(lines) > max_lines:
+        rest = " ".join(lines[max_lines - 1 :])
+        lines[max_lines - 1 :] = [truncate_to_width(rest, max_width, font_size, weight)]
+    return lines
 
 
 class PiecewiseTimeScale(Struct, frozen=True):

@@ -351,7 +351,9 @@ def _create_titled_figure(
     table: MatrixTable, width: float, height: float, notes: Sequence[str]
 ) -> Figure:
     """Create a figure with `height` points for its axes, between the plan's title and `notes`."""
-    title = wrap_to_width(sanitize_line(table.record.title or table.record.plan), width - 20, 13)
+    title = wrap_to_width(
+        sanitize_line(table.record.title or table.record.plan), width - 20, 13, max_lines=4
+    )
     text = sanitize_line(" ".join([f"{table.describe_size()}.", *notes])).replace("`", "")
     caption = wrap_to_width(text, width - 30, 8, max_lines=6)
     figure = create_figure(width, height + 20 * len(title) + 12 * len(caption) + 10)

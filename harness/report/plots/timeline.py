@@ -8,7 +8,7 @@ from pathlib import Path
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly
-from weaklink.harness.history.formatting import format_time, pluralize
+from weaklink.harness.history.formatting import format_client, format_time, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
@@ -82,7 +82,11 @@ def plot_timeline(
         for row, lane in enumerate(lane_ids)
     }
     labeled_lanes = lane_ids if lane_height == _LANE_HEIGHT else lane_ids[::2]
-    chart.draw_y_axis([(y_by_lane[lane], f"process {lane}") for lane in labeled_lanes], grid=False)
+    clients = {call.invoke.process: format_client(call.invoke) for call in shown_calls}
+    chart.draw_y_axis(
+        [(y_by_lane[lane], clients.get(lane, f"process {lane}")) for lane in labeled_lanes],
+        grid=False,
+    )
     y_by_process = {
         call.invoke.process: y_by_lane[lane] for call, lane in zip(shown_calls, lanes, strict=True)
     }

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.contracts.checker import CONFLICT, Anomaly
 from weaklink.harness.history.history import Call
+from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.plots.canvas import add_point_axes, measure_text, wrap_to_width
-from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES
 from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.harness.report.proof_text import (
     format_conclusion,
@@ -35,7 +35,7 @@ _GRAPH_GAP = 20.0
 _MIN_TEXT_WIDTH = 240.0  # With less space next to the graph, the sentences go below it.
 _FRAME_COLOR = "#F5F6F8"
 _MARK_COLOR = "#F7DE9A"
-_KIND_COLORS = {kind: style[0] for kind, style in EDGE_STYLES.items()} | {CONFLICT: RED}
+_KIND_COLORS = {name: kind.color for name, kind in EDGE_KINDS.items()} | {CONFLICT: RED}
 
 
 class TransactionGraphPanel:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -74,7 +74,7 @@ class AnomalyBuilder:
         history: History,
         counterexample: Sequence[int],
         violating_op: int,
-        edges: Sequence[tuple[int, int, str, str]],
+        edges: Sequence[DependencyEdge],
         message: str,
         key: Any = None,
     ) -> Anomaly:
@@ -87,12 +87,18 @@ class AnomalyBuilder:
             counterexample=indices,
             window_ops=tuple(call.invoke.index for call in history.calls),
             window=(min(times) - 20 * MS, history.end_time),
-            edges=tuple(
-                DependencyEdge(self.history_index(s), self.history_index(t), k, w)
-                for s, t, k, w in edges
-            ),
+            edges=tuple(_renumber_edge(edge, self.history_index) for edge in edges),
             key=key,
         )
+
+
+def _renumber_edge(edge: DependencyEdge, renumber: Callable[[int], int]) -> DependencyEdge:
+    return replace(
+        edge,
+        source=renumber(edge.source),
+        target=renumber(edge.target),
+        evidence=tuple(map(renumber, edge.evidence)),
+    )
 
 
 def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, Anomaly]:
@@ -134,10 +140,8 @@ def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, 
         [old, new, read],
         read,
         [
-            (old, new, "ww", "write 4 returned before write 7 was called"),
-            (old, read, "wr", ""),
-            (new, read, "rt", "returned 312 ms before the call"),
-            (read, new, "rw", ""),
+            DependencyEdge(new, read, "rt", "B finished 312 ms before C began."),
+            DependencyEdge(read, new, "rw", "C returned the value of A, which B replaced.", (old,)),
         ],
         "read by process 3 from n1 returned 4 at 12.353 s, 312 ms after write 7 had been "
         "acknowledged; 352 ms after partition [n1] | [n2 n3]",
@@ -160,16 +164,10 @@ def six_op_cycle_example() -> tuple[History, Anomaly]:
     builder.add_fault("start", 590 * ms, {"fault": "kill", "state": "healed", "targets": ["n2"]})
     history = builder.build_history()
     edges = [
-        (w1, r1, "wr", ""),
-        (r1, r2, "rt", "returned 5 ms before the call"),
-        (w2, r2, "wr", ""),
-        (r2, r3, "rt", "returned 10 ms before the call"),
-        (w1, r3, "wr", ""),
-        (r3, r4, "rt", ""),
-        (w2, r4, "wr", ""),
-        (r2, w1, "ww", "101 is read after 102, so write 102 comes first"),
-        (w1, w2, "ww", "101 is read before 102 (540 ms)"),
-        (r3, w2, "rw", ""),
+        DependencyEdge(w2, r2, "wr", "D returned the value of B."),
+        DependencyEdge(r2, w1, "rw", "E returned 101 after D had finished.", (r3,)),
+        DependencyEdge(w1, r1, "wr", "C returned the value of A."),
+        DependencyEdge(r1, w2, "rw", "F returned 102 after C had finished.", (r4,)),
     ]
     op_ids = [w1, w2, r1, r2, r3, r4]
     message = "reads return 101, 102, 101, 102 one after the other, but each was written only once"
@@ -204,8 +202,7 @@ def microsecond_ops_example() -> tuple[History, Anomaly]:
         if name in ends:
             builder.add_fault(ends[name], end * s, {"fault": name, "state": "healed"})
     history = builder.build_history()
-    edges = [(old, read, "wr", ""), (new, read, "rt", ""), (read, new, "rw", ""),
-             (old, new, "ww", "")]  # fmt: skip
+    edges = [DependencyEdge(new, read, "rt"), DependencyEdge(read, new, "rw", evidence=(old,))]
     message = "read by process 2 returned a$b$c 5 s after it was replaced; " * 4
     return history, builder.build_anomaly(
         history, [old, new, read], read, edges, message, key="k/…ü 1"
@@ -222,11 +219,8 @@ def conflicting_cas_example() -> tuple[History, Anomaly]:
     pending = builder.add_op(4, "write", 5, 12 * MS, None)
     history = builder.build_history()
     edges = [
-        (w, c1, "wr", "took the old value 1"),
-        (w, c2, "wr", "took the old value 1"),
-        (c1, c2, "rw", ""),
-        (c2, c1, "rw", ""),
-        (c2, r, "wr", ""),
+        DependencyEdge(c1, c2, "rw", "Both replaced the value of A.", (w,)),
+        DependencyEdge(c2, c1, "rw", "Both replaced the value of A.", (w, r, pending)),
     ]
     message = "two compare-and-sets both replaced 1, which was written once"
     return history, builder.build_anomaly(
@@ -264,9 +258,7 @@ def concatenate_examples(
                 op.process + 100 * len(anomalies) if isinstance(op.process, int) else op.process
             )
             ops.append(replace(op, index=offset + op.index, time=start + op.time, process=process))
-        edges = [
-            replace(e, source=offset + e.source, target=offset + e.target) for e in anomaly.edges
-        ]
+        edges = [_renumber_edge(edge, offset.__add__) for edge in anomaly.edges]
         shifted = replace(
             anomaly,
             violating_op=offset + anomaly.violating_op,

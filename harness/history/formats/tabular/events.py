@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain, compress
+from itertools import chain, compress, repeat
 from typing import Any
 
 from msgspec import UNSET
@@ -83,19 +83,28 @@ class TableEvents:
             )
 
     def __iter__(self) -> Iterator[OpFields]:
-        if self._table.list_extra_fields():
+        if self._table.list_extra_fields() or self._schedule.process_names:
             return self._iter_with_extra_fields()
         return self._iter_mapped_fields()
 
     def _iter_with_extra_fields(self) -> Iterator[OpFields]:
         for event, extra in zip(self._iter_mapped_fields(), self._iter_extra_fields(), strict=True):
-            yield event + tuple(extra.get(name, UNSET) for name in EXTRA_OP_FIELDS)
+            if extra:
+                yield event + tuple(map(extra.get, EXTRA_OP_FIELDS, repeat(UNSET)))
+            else:
+                yield event
 
     def _iter_extra_fields(self) -> Iterator[dict[str, Any]]:
         names = self._table.list_extra_fields()
-        for row in self._schedule.rows:
-            record = self._table.data.records[row]
-            yield {name: record[name] for name in names if name in record}
+        schedule = self._schedule
+        for row, type_ in zip(schedule.rows, schedule.types, strict=True):
+            extra = {}
+            if names:
+                record = self._table.data.records[row]
+                extra = {name: record[name] for name in names if name in record}
+            if type_ == INVOKE and schedule.processes[row] in schedule.process_names:
+                extra["process_name"] = schedule.process_names[schedule.processes[row]]
+            yield extra
 
     def _iter_mapped_fields(self) -> Iterator[OpFields]:
         table = self._table

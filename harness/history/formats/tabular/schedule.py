@@ -14,7 +14,6 @@ from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.tabular.mapped_table import NON_CLIENTS, MappedTable
 from weaklink.harness.history.formats.tabular.table import take_rows
 from weaklink.harness.history.formats.tabular.times import read_times
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.op import INFO, INVOKE, ProcessId
 
 _PROCESS_NUMBER = re.compile(r"0|[1-9][0-9]{0,17}")
@@ -29,6 +28,7 @@ class TableSchedule(Struct, frozen=True):
         times: The time of each event.
         fs: The operation name of each row.
         processes: The process of each row.
+        process_names: The table's name for each process, unless it numbers its clients itself.
     """
 
     rows: Sequence[int]
@@ -36,6 +36,7 @@ class TableSchedule(Struct, frozen=True):
     times: Sequence[int | None]
     fs: list[str]
     processes: list[ProcessId]
+    process_names: dict[ProcessId, str]
 
     def find_event_cells(self, cells: list[Any], type_: str, fs: Collection[str]) -> set[Any]:
         """Return a column's distinct cells for the events of one type of the operations `fs`."""
@@ -50,7 +51,7 @@ def build_schedule(table: MappedTable) -> TableSchedule:
     time_columns = read_times(table, ("time",) if rows_are_events else ("start", "end"))
     starts = time_columns[0]
     ends = time_columns[-1]
-    processes = _read_processes(table)
+    processes, names = _read_processes(table)
 
     order: Sequence[int] = table.data.rows
     is_before = le if rows_are_events else lt
@@ -61,29 +62,28 @@ def build_schedule(table: MappedTable) -> TableSchedule:
     if rows_are_events:
         types = table.map_rows(table.read_type, "phase", "type", "error")
         return TableSchedule(
-            order, take_rows(types, order), take_rows(starts, order), fs, processes
+            order, take_rows(types, order), take_rows(starts, order), fs, processes, names
         )
     rows, types, times = _schedule_operations(table, order, processes, starts, ends)
-    return TableSchedule(rows, types, times, fs, processes)
+    return TableSchedule(rows, types, times, fs, processes, names)
 
 
-def _read_processes(table: MappedTable) -> list[ProcessId]:
-    """Return each row's process number, assigning numbers if the table has names or none."""
+def _read_processes(table: MappedTable) -> tuple[list[ProcessId], dict[ProcessId, str]]:
+    """Return each row's process number, and the names of the clients that had to be numbered."""
     if "process" not in table.field_columns:
         table.notes.append("no `process` column: assuming one process per operation")
-        return list(table.data.rows)
+        return list(table.data.rows), {}
     names = table.get_text_column("process")
     clients = [name for name in dict.fromkeys(names) if name not in NON_CLIENTS]
     numbers: dict[str, ProcessId] = {name: i for i, name in enumerate(clients)}
     if "" in numbers:
         raise table.row_error(names.index(""), f"{table.field_columns['process']} is empty")
+    process_names = {}
     if all(map(_PROCESS_NUMBER.fullmatch, numbers)):
         numbers = {name: int(name) for name in numbers}
     else:
-        table.notes.append(
-            f"process {join_truncated((f'{i} is {name}' for name, i in numbers.items()), 10)}"
-        )
-    return list(map(numbers.get, names, names))
+        process_names = {number: name for name, number in numbers.items()}
+    return list(map(numbers.get, names, names)), process_names
 
 
 def _order_by_time(

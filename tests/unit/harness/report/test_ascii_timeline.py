@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.checker import Anomaly, FoldedChain
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge, FoldedChain
 from weaklink.harness.history.history import History
 from weaklink.harness.report.ascii_timeline import anomaly_to_dict, format_timeline
 from weaklink.harness.report.plots.swimlanes import index_calls
@@ -51,7 +50,10 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
     read = b.add_op(1, "read", None, 100, 110, result=1)
     history = b.build_history()
     core = [first, links[-1], read]
-    edges = [(first, links[-1], "ww", "2 cas between"), (links[-1], read, "rt", "")]
+    edges = [
+        DependencyEdge(links[-1], read, "rt"),
+        DependencyEdge(read, links[-1], "rw", "C saw A."),
+    ]
     base_anomaly = b.build_anomaly(history, core, read, edges, "said")
     hidden = tuple(b.history_index(link) for link in links[:-1])
     chain = FoldedChain(b.history_index(first), b.history_index(links[-1]), hidden)
@@ -74,11 +76,10 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
         "state (checked in isolation):"
     )
     assert text[1].endswith("may already have taken effect")
-    explanation = (
-        " 1 before 2 (version order): a chain of 2 compare-and-sets leads "
-        "from one operation to the other"
-    )
-    assert explanation in text
+    assert text[-2:] == [
+        "B before C (real-time order): finished before the next one began",
+        "C before B (anti-dependency): C saw A.",
+    ]
     data = anomaly_to_dict(anomaly, index_calls(history))
     assert data["verified"] is True and data["start_states"] == ["1", "another value"]
 
@@ -94,9 +95,8 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
     b = builder
     writes = [b.add_op(0, "write", n, 20 * n, 20 * n + 10) for n in range(30)]
     history = b.build_history()
-    edges = [(a, z, "rt", "") for a, z in pairwise(writes)]
     anomaly = replace(
-        b.build_anomaly(history, writes, writes[-1], edges, "said"),
+        b.build_anomaly(history, writes, writes[-1], [], "said"),
         verified=True,
         omitted_op_count=70,
     )
@@ -105,10 +105,7 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
         text[0] == "the last 20 of 100 operations that cannot be put in any valid order "
         "(checked in isolation):"
     )
-    assert (
-        text[-1] == "real time: the bars show which operations returned before others were invoked"
-    )
-    assert not [line for line in text if " before " in line and "(real time)" in line]
+    assert len(text) == 1 + 20
     single_op_anomaly = replace(
         b.build_anomaly(history, writes[:1], writes[0], [], "said"), verified=True
     )

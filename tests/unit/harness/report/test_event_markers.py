@@ -20,12 +20,10 @@ from weaklink.harness.report.plots import anomaly, panels, timeline
 from weaklink.harness.report.plots.swimlanes import (
     SESSION_MARK,
     WATCH_EVENT_MARK,
-    ObservationMark,
     build_marks,
     count_observations,
     describe_observation,
     index_calls,
-    lay_out_marks,
     list_observations,
 )
 from weaklink.harness.report.reported_run import ReportedRun
@@ -78,18 +76,6 @@ def test_page_lists_hosts_unless_local() -> None:
     assert list_facts(replace(plan, hosts="namespaces"))["hosts"] == "namespaces"
 
 
-def test_labels_stay_in_bounds_and_important_ones_have_priority() -> None:
-    markers = [
-        ObservationMark(i * MS, WATCH_EVENT_MARK, 0, f"changed /path/{i}", i) for i in range(30)
-    ]
-    labels = lay_out_marks(markers, lambda time: 100 + 5 * time / MS, (90.0, 300.0), 7.5, [17])
-    assert [label.mark for label in labels] == markers
-    visible = sorted((label.text_x, label.text) for label in labels if label.text)
-    assert (labels[17].text == "" and visible == []) or labels[17].text
-    edge_labels = lay_out_marks([markers[29]], lambda time: 298.0, (90.0, 300.0), 7.5, [])
-    assert edge_labels[0].text == "changed /path/29" and edge_labels[0].text_x < 250
-
-
 def watch_history() -> History:
     ops = [
         Op(0, 0, 0, INVOKE, "getData", ["/a", True]),
@@ -110,6 +96,7 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
     if plot_kind == "timeline":
         timeline.plot_timeline(path, history, panels.list_fault_bands(history), [], concurrency=2)
         text = path.read_text()
+        assert "watch event" in text and "session event" in text
     else:
         violation = Anomaly("wrong event: ...", 0, (0, 3), (0, 3), (0, 9 * MS), observations=(5,))
         anomaly.plot_anomaly(
@@ -122,8 +109,8 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
             png=False,
         )
         text = path.read_text()
-        assert "changed /a" in text and "moved to n2" in text
-    assert "watch event" in text and "session event" in text
+        assert "notification: changed /a" in text
+        assert "moved to n2" not in text  # The anomaly does not refer to this event.
     assert [mark.kind for mark in build_marks(list_observations(history.ops), history.calls)] == [
         SESSION_MARK,
         WATCH_EVENT_MARK,
@@ -134,9 +121,9 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
 def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
     history = watch_history()
     path = tmp_path / "x.svg"
-    edge = DependencyEdge(0, 3, "zxid", "1.7 is before 1.9")
+    edges = (DependencyEdge(0, 3, "zxid", "1.7 is before 1.9"), DependencyEdge(3, 0, "required"))
     violation = Anomaly(
-        "lost watch: ...", 0, (0, 3), (0, 3), (0, 9 * MS), (edge,), violation_label="lost watch",
+        "lost watch: ...", 0, (0, 3), (0, 3), (0, 9 * MS), edges, violation_label="lost watch",
         position_labels=((3, "zxid 1:9"),), notes=("log 1.9: setData /a 6", "log 1.10: noop"),
     )  # fmt: skip
     anomaly.plot_anomaly(
@@ -156,7 +143,7 @@ def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
         "log 1.10: noop",
     ):
         assert expected in text, expected
-    assert "cannot be linearized" not in text
+    assert "fits no valid order" not in text
 
 
 def test_history_without_events_has_no_marker_legend(tmp_path: Path) -> None:

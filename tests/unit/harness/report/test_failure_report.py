@@ -17,7 +17,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
+from weaklink.harness.contracts.checker import CheckResult, DependencyEdge, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.history import History
@@ -97,9 +97,8 @@ def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
     read = builder.add_op(3, "read", None, 5 * SECOND, 5 * SECOND + MS, result=4, key=5, node="n1")
     new = builder.add_op(2, "write", 7, 4 * SECOND, 4 * SECOND + MS, key=5, node="n2")
     history = builder.build_history()
-    anomaly = builder.build_anomaly(
-        history, [read, new, old], read, [(new, read, "rt", "")], "stale"
-    )
+    edges = [DependencyEdge(new, read, "rt"), DependencyEdge(read, new, "rw", evidence=(old,))]
+    anomaly = builder.build_anomaly(history, [read, new, old], read, edges, "stale")
     report = write_failure_report(
         tmp_path, {"linearizable": CheckResult(Verdict.INVALID, "key 5", {}, (anomaly,))}, history
     )
@@ -114,7 +113,8 @@ def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
         ReportedNodeState("n2", "leader", 2, ()),
         ReportedNodeState("n3", "follower", 1, ()),
     )
-    assert report.conflict_edges[0].startswith("2 before 3")
+    assert report.conflict_edges[0].startswith("B before C")
+    assert [op.name for op in report.operations] == ["A", "B", "C"]
     assert "n1: leader, term 1, isolated" in (tmp_path / "failure.md").read_text()
 
 

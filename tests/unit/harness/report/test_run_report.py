@@ -204,10 +204,8 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
         "process 3 → n1",
         "write 7 ✓",
         "read → 4",
-        "write 9 ?",
-        "cas 7→8 ✗ busy",
-        "cannot be linearized",
-        "overwritten: read a value that the other operation replaced",
+        "fits no valid order",
+        "did not see the next one's effect (anti-dependency)",
     ):
         assert expected in " ".join(text.split())
 

@@ -36,7 +36,7 @@ from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.report.ascii_timeline import _to_ascii, format_timeline
-from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES
+from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store.history_loader import load
 
@@ -261,7 +261,7 @@ def test_explanations_use_the_terms_of_the_model(
     for explained in cases:
         anomaly = explained.anomaly
         legend = [
-            word for edge in anomaly.edges for word in (edge.label, *EDGE_STYLES[edge.kind][1:])
+            word for edge in anomaly.edges for word in (edge.label, get_edge_kind(edge.kind).title)
         ]
         page = [
             refusal.reason

@@ -78,7 +78,7 @@ def test_csv_with_one_row_per_operation(delimiter: str, encoding: str) -> None:
         ("read", None, "ok", 1),
     ]
     assert [history.line_number(i) for i in history.invocation_indices] == [3, 6, 2]
-    assert "process 0 is b, 1 is a" in history.assumptions
+    assert [call.invoke.process_name for call in history.calls] == ["a", "a", "b"]
     assert check(history, "register").verdict == "valid"
 
 
@@ -389,3 +389,15 @@ def test_unused_column_does_not_hide_a_lost_write() -> None:
 def test_malformed_operation_after_a_comment_is_reported_with_its_line() -> None:
     history = load_text("#TYPE System.Foo\nop,input,output,start,end\ncontains,7,1,3,4")
     assert str(check(history, "set").message).startswith("line 3: contains must return")
+
+
+@pytest.mark.parametrize("filler_count", [0, pytest.param(8000, marks=pytest.mark.slow)])
+def test_messages_call_clients_by_their_names(filler_count: int) -> None:
+    """A large file is stored in columns, which must keep the names too."""
+    filler = "".join(f"carol,write,0,{10 * n},{10 * n + 5},ok\n" for n in range(filler_count))
+    stale_read = "alice,write,1,100000,100010,ok\nbob,read,null,100020,100030,ok\n"
+    history = load_text(CSV_HEADER + filler + stale_read)
+    assert (history.columns is not None) == bool(filler_count)
+    description = check(history, "register").anomalies[0].description
+    assert "client alice" in description and "client bob" in description
+    assert "process" not in description

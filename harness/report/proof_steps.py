@@ -1,0 +1,84 @@
+"""Name the operations and events of an anomaly's proof, alike for every kind of report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import UNSET, Struct
+
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge, name_operations
+from weaklink.harness.history.formatting import (
+    format_call_label,
+    format_route,
+    format_unquoted,
+    sanitize_line,
+)
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.op import Op
+from weaklink.harness.history.values import value_key
+from weaklink.harness.report.plots.swimlanes import describe_observation
+
+
+class ProofItem(Struct, frozen=True):
+    """An operation or an event to which a proof refers.
+
+    Attributes:
+        name: The letter of an operation, or the name of a transaction. An event has none.
+        text: What happened, such as "read → 4".
+        origin: Where it happened, such as "process 3 → n2 · zxid 1:35".
+    """
+
+    name: str
+    text: str
+    origin: str
+
+    @property
+    def label(self) -> str:
+        """The name and the text, as in "B: read → 4"."""
+        return ": ".join(filter(None, (self.name, self.text)))
+
+
+def name_anomaly_ops(anomaly: Anomaly) -> dict[int, str]:
+    """Return the name of each operation of a counterexample, by invocation index."""
+    return dict(anomaly.op_names) or name_operations(
+        (*anomaly.counterexample, anomaly.violating_op)
+    )
+
+
+def describe_proof_items(
+    anomaly: Anomaly, calls: Mapping[int, Call], observations: Iterable[Op] = ()
+) -> dict[int, ProofItem]:
+    """Describe an anomaly's operations and events, by their indices in the history.
+
+    Args:
+        anomaly: The anomaly.
+        calls: Client operations by invocation index. Those that are missing are not described.
+        observations: The history's watch and session events.
+    """
+    names = name_anomaly_ops(anomaly)
+    positions = dict(anomaly.position_labels)
+    indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls]
+    has_several_keys = len({value_key(calls[i].invoke.key) for i in indices}) > 1
+    items = {}
+    for index in indices:
+        call = calls[index]
+        text = format_call_label(call)
+        if has_several_keys and call.invoke.key is not UNSET:
+            text += f" (key {format_unquoted(call.invoke.key)})"
+        origin = " · ".join(filter(None, (format_route(call), positions.get(index))))
+        items[index] = ProofItem(names.get(index, ""), text, sanitize_line(origin))
+    for event in observations:
+        if event.index in anomaly.observations:
+            subject = "session" if event.f == "session" else "notification:"
+            text = f"{subject} {describe_observation(event)}"
+            items[event.index] = ProofItem("", text, sanitize_line(positions.get(event.index, "")))
+    return items
+
+
+def get_cycle(anomaly: Anomaly) -> tuple[DependencyEdge, ...]:
+    """Return an anomaly's edges if each ends where the next begins, and otherwise none."""
+    edges = anomaly.edges
+    following = (*edges[1:], *edges[:1])
+    if all(edge.target == after.source for edge, after in zip(edges, following, strict=True)):
+        return edges
+    return ()

@@ -1,0 +1,165 @@
+"""What the plot of an anomaly shows, and whether its layout is free of flaws."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from matplotlib.figure import Figure
+from matplotlib.patches import Rectangle
+from msgspec.structs import replace
+
+from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
+from tests.support.figure_geometry import find_layout_flaws, list_texts, record_figures
+from tests.support.seeds import Seeds
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.checker import Anomaly, ClientPeriod, DependencyEdge
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, INFO, OK, observation
+from weaklink.harness.report.edge_kinds import EDGE_KINDS
+from weaklink.harness.report.plots import panels
+from weaklink.harness.report.plots.anomaly import NO_CYCLE_NOTE, plot_anomaly
+from weaklink.harness.report.plots.canvas import add_point_axes, create_figure
+from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
+from weaklink.harness.report.plots.swimlanes import index_calls, list_observations
+
+
+def draw(directory: Path, history: History, anomaly: Anomaly, title: str = "Title") -> Figure:
+    with record_figures() as figures:
+        plot_anomaly(
+            directory / "anomaly.svg",
+            anomaly,
+            index_calls(history),
+            panels.list_background_bands(history),
+            list_observations(history.ops),
+            title=title,
+            png=False,
+        )
+    return figures[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("add_flaw", "message"),
+    [
+        (lambda axes: axes.text(30, 22, "other"), "overlaps"),
+        (lambda axes: axes.text(90, 80, "too far right"), "beyond the figure"),
+        (lambda axes: axes.text(10, 80, "cut…"), "truncated"),
+        (lambda axes: axes.plot([30, 30], [0, 100]), "crossed by a Line2D"),
+        (lambda axes: axes.add_artist(Rectangle((0, 0), 30, 40)), "crossed by a Rectangle"),
+        (lambda axes: axes.add_artist(Rectangle((0, 0), 99, 40, zorder=9)), "hidden"),
+    ],
+)
+def test_layout_check_finds_each_kind_of_flaw(add_flaw: Callable[[Any], Any], message: str) -> None:
+    figure = create_figure(100, 100)
+    axes = add_point_axes(figure, 0, 0, 100, 100)
+    axes.text(10, 20, "some text")
+    axes.add_artist(Rectangle((5, 5), 70, 25))
+    axes.plot([0, 100], [50, 50])
+    assert find_layout_flaws(figure) == []
+    add_flaw(axes)
+    assert any(message in flaw for flaw in find_layout_flaws(figure))
+
+
+@pytest.mark.slow
+def test_examples_have_no_flaws(tmp_path: Path, example_anomaly: tuple[History, Anomaly]) -> None:
+    assert find_layout_flaws(draw(tmp_path, *example_anomaly)) == []
+
+
+def test_plot_has_the_proof_and_its_fault_but_no_bystander(tmp_path: Path) -> None:
+    texts = list_texts(draw(tmp_path, *stale_read_example()))
+    assert {text for text in texts if text.startswith(("A:", "B:", "C:", "D:"))} == {
+        "A: write 4 ✓",
+        "B: write 7 ✓",
+        "C: read → 4",
+    }
+    assert not any("→ 7" in text or "write 9" in text or "process 10" in text for text in texts)
+    assert "partition [n1] | [n2 n3]" in texts
+    # The evidence of the inferred order is next to its arrow, as well as on the timeline.
+    assert texts.count("A: write 4 ✓") == 2
+    for kind in ("rt", "rw"):  # Once at the arrow, and once in the legend.
+        assert texts.count(EDGE_KINDS[kind].title) == 2
+    assert NO_CYCLE_NOTE not in texts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("edge_count", [0, 1])
+def test_plot_without_a_cycle_says_so_and_has_no_arrow(tmp_path: Path, edge_count: int) -> None:
+    history, anomaly = stale_read_example()
+    texts = list_texts(draw(tmp_path, history, replace(anomaly, edges=anomaly.edges[:edge_count])))
+    assert NO_CYCLE_NOTE in texts
+    assert CYCLE_HEADING not in texts and EDGE_KINDS["rt"].title not in texts
+
+
+@pytest.mark.slow
+def test_pause_and_event_of_a_client_are_drawn(tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    first = builder.add_op(0, "acquire", None, 0, MS, session="0x1")
+    second = builder.add_op(1, "acquire", None, 4 * SECOND, 5 * SECOND, session="0x2")
+    history = builder.build_history()
+    expiry = replace(observation("session", "expired", session="0x1"), index=4, time=6 * SECOND)
+    edges = (DependencyEdge(2, 4, "rt"), DependencyEdge(4, 2, "required", evidence=(0,)))
+    anomaly = replace(
+        builder.build_anomaly(history, [first, second], second, [], "held twice"),
+        edges=edges,
+        observations=(4,),
+        client_periods=(ClientPeriod(0, SECOND, 6 * SECOND, "paused for 5 s"),),
+    )
+    figure = draw(tmp_path, History([*history.ops, expiry]), anomaly)
+    assert "paused for 5 s" in list_texts(figure)
+    assert list_texts(figure).count("session expired") == 2
+    assert find_layout_flaws(figure) == []
+
+
+def generate_text(rng: random.Random, max_words: int) -> str:
+    lengths = rng.choices([1, 4, 9, 150], [5, 10, 5, 0.3], k=rng.randint(1, max_words))
+    return " ".join("".join(rng.choices("Wmi.g→1", k=length)) for length in lengths)
+
+
+def generate_awkward_anomaly(rng: random.Random) -> tuple[History, Anomaly]:
+    """Generate long labels and reasons, with times from nanoseconds to seconds apart."""
+    builder = AnomalyBuilder()
+    op_ids = []
+    for process in range(rng.randint(1, 6)):
+        time = rng.choice([0, 5, MS, SECOND])
+        for _ in range(rng.randint(2, 4)):
+            start = time + rng.choice([1, MS, SECOND])
+            time = start + rng.choice([0, 1, MS, SECOND])
+            outcome = rng.choice([OK, OK, FAIL, INFO])
+            fields = {"node": generate_text(rng, 1), "key": generate_text(rng, 2)}
+            value = generate_text(rng, 4)
+            op_ids.append(builder.add_op(process, "write", value, start, time, outcome, **fields))
+    for number in range(rng.randint(0, 8)):
+        report = {"fault": "kill", "state": "installed", "description": generate_text(rng, 20)}
+        builder.add_fault("kill", number * 400 * MS, report)
+    history = builder.build_history()
+    cycle = rng.sample(op_ids, rng.randint(2, len(op_ids)))
+    edges = [
+        DependencyEdge(
+            source,
+            target,
+            rng.choice(list(EDGE_KINDS)),
+            generate_text(rng, 40),
+            tuple(rng.sample(op_ids, rng.randint(0, 2))),
+        )
+        for source, target in zip(cycle, [*cycle[1:], cycle[0]], strict=True)
+    ]
+    anomaly = builder.build_anomaly(history, op_ids, cycle[0], edges, generate_text(rng, 90))
+    return history, replace(
+        anomaly,
+        edges=anomaly.edges if rng.random() < 0.7 else (),
+        violation_label=generate_text(rng, 12),
+        notes=(generate_text(rng, 50),),
+        position_labels=((anomaly.violating_op, generate_text(rng, 3)),),
+    )
+
+
+@pytest.mark.slow
+def test_awkward_anomalies_have_no_flaws(tmp_path: Path, seeds: Seeds) -> None:
+    for seed in seeds(12):
+        rng = random.Random(seed)
+        figure = draw(tmp_path, *generate_awkward_anomaly(rng), title=generate_text(rng, 30))
+        assert find_layout_flaws(figure) == []
