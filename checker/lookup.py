@@ -23,7 +23,8 @@ from weaklink.harness.contracts.checker import Checker
 # Checks ZooKeeper's guarantees, which are weaker than linearizability.
 ZOOKEEPER_MODEL = "zookeeper"
 # Multi-key transactions, which are checked against an isolation level.
-TRANSACTION_MODELS = ("list-append", "rw-register")
+REGISTER_TRANSACTION_MODEL = "rw-register"
+TRANSACTION_MODELS = ("list-append", REGISTER_TRANSACTION_MODEL)
 # Maelstrom's names for workloads that other models check.
 MODEL_ALIASES = {
     "lin-kv": "cas-register",
@@ -49,6 +50,11 @@ def is_custom_model(model: str) -> bool:
     """Return whether `model` is a user's "module:name", without importing it."""
     name, has_argument, _ = model.partition(":")
     return bool(has_argument) and name not in MODELS and not build_workload_checker(model)
+
+
+def is_register_transaction_model(model: str) -> bool:
+    """Return whether `model` is rw-register, with or without levels."""
+    return model.removeprefix(JEPSEN_PREFIX).partition(":")[0] == REGISTER_TRANSACTION_MODEL
 
 
 def find_model(model: str, options: Mapping[str, str], value_format: str = "json") -> Any:

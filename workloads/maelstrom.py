@@ -48,6 +48,7 @@ from weaklink.workloads.keys import (
     KeyPoolOptions,
     WritesPerKey,
 )
+from weaklink.workloads.level_option import IsolationLevels
 from weaklink.workloads.register import (
     FeedbackGenerator,
     RegisterOpGenerator as Registers,
@@ -55,7 +56,7 @@ from weaklink.workloads.register import (
     read_key,
     replace_null_cas_with_write,
 )
-from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels, TxnOpGenerator
+from weaklink.workloads.transactions import AllowedAnomalies, TxnOpGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
 
 FINAL_READ_ATTEMPTS = 5

@@ -27,6 +27,7 @@ from weaklink.harness.contracts.workload import Workload, key_node_pairs
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool, KeyPoolOptions
+from weaklink.workloads.level_option import IsolationLevels
 
 FINAL_READ_ATTEMPTS = 20
 FINAL_READ_RETRY_DELAY = 250 * MS
@@ -251,8 +252,8 @@ class ReadRoutingOptions(KeyPoolOptions):
     readers: ReadersOptions | UnsetType = UNSET
 
 
-class RegisterOptions(ReadRoutingOptions):
-    """Read and write independent registers, and check linearizability.
+class RegisterMixOptions(ReadRoutingOptions):
+    """The options that all register workloads share.
 
     Attributes:
         keys: The number of registers that are active at a time.
@@ -265,14 +266,30 @@ class RegisterOptions(ReadRoutingOptions):
     read_mode: Literal["plain", "sync"] | UnsetType = UNSET
 
 
+class RegisterOptions(RegisterMixOptions):
+    """Read and write registers, and check linearizability or a weaker level.
+
+    Attributes:
+        level: The consistency level to check instead of linearizability, such as `causal` or
+            `read-your-writes`. Separate several with commas. The check is then named `consistency`.
+    """
+
+    level: IsolationLevels | None = None
+
+
 def build_register_workload(
     options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload of reads and writes."""
-    return _build_workload("register", nodes, rng, options, cas_ratio=0.0)
+    workload = _build_workload("register", nodes, rng, options, cas_ratio=0.0)
+    if options.level is None:
+        return workload
+    from weaklink.checker.transactions import TransactionChecker  # It is slow to import.
+
+    return replace(workload, checkers={"consistency": TransactionChecker(options.level)})
 
 
-class CasRegisterOptions(RegisterOptions):
+class CasRegisterOptions(RegisterMixOptions):
     """Read, write and compare-and-set independent registers, and check linearizability.
 
     Attributes:
@@ -301,7 +318,7 @@ def replace_null_cas_with_write(op: Op) -> Op:
 
 
 def _build_workload(
-    name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterOptions, cas_ratio: float
+    name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterMixOptions, cas_ratio: float
 ) -> Workload:
     """Build a register workload in which `cas_ratio` of the updates are compare-and-sets."""
     pool = KeyPool(options, REGISTER_WRITES_PER_KEY, rng)

@@ -20,6 +20,7 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
 from weaklink.workloads.keys import TRANSACTION_WRITES_PER_KEY, KeyPool, KeyPoolOptions
+from weaklink.workloads.level_option import IsolationLevels
 from weaklink.workloads.register import FeedbackGenerator, FinalKeyReads
 
 # Jepsen's default is 4. An anomaly among three transactions often needs one that lasts as long as
@@ -29,21 +30,12 @@ MAX_TXN_LENGTH = 6
 SERVER_RATE = 2000.0
 
 
-def _validate_levels(text: str) -> str:
-    """Return a comma-separated list of isolation levels unchanged, or raise if one is unknown."""
-    TransactionChecker(text)
-    return text
-
-
 def _validate_anomalies(text: str) -> str:
     """Return the name of a transaction anomaly, such as G1a, or raise if it is unknown."""
     TransactionChecker(allow=text)
     return text
 
 
-IsolationLevels = Annotated[
-    str, ScalarType("an isolation level", {"type": "string"}, _validate_levels)
-]
 AllowedAnomalies = OneOrMany[
     Annotated[str, ScalarType("an anomaly such as G1a", {"type": "string"}, _validate_anomalies)]
 ]

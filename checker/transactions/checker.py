@@ -29,17 +29,20 @@ from weaklink.checker.transactions.cycle_proof import CycleProof
 from weaklink.checker.transactions.cycle_survey import survey_cycles
 from weaklink.checker.transactions.explanation import AnomalyExplainer
 from weaklink.checker.transactions.isolation_levels import (
+    CAUSAL,
     LEVELS,
     LINEARIZABLE_KEYS,
     READ_COMMITTED,
     READ_UNCOMMITTED,
     REPEATABLE_READ,
     SERIALIZABLE,
+    SESSION_LEVELS,
     SESSION_ORDER,
     STRICT_SERIALIZABLE,
     IsolationLevel,
     implied_levels,
     parse_level,
+    with_session_order,
 )
 from weaklink.checker.transactions.micro_ops import (
     TransactionTable,
@@ -53,6 +56,7 @@ from weaklink.checker.transactions.reads_from import (
     ReadsFrom,
     build_reads_from,
 )
+from weaklink.checker.transactions.session_guarantees import check_session_level
 from weaklink.checker.transactions.solver import (
     LevelResult,
     check_all_levels,
@@ -96,6 +100,10 @@ class TransactionChecker(StagedChecker):
     The format of a transaction is described in `micro_ops`. The verdict is unknown if an operation
     is not a transaction, if the writer behind a read is ambiguous, or if the budget runs out.
 
+    Plain reads and writes of registers count as transactions. If a history has nothing else, every
+    level includes session order, because single operations without any order show almost nothing.
+    Only single operations can be checked at the levels of `session_guarantees`.
+
     The result's `data` includes:
 
     - `models`: the verdict for each level that was decided.
@@ -108,7 +116,7 @@ class TransactionChecker(StagedChecker):
 
     Args:
         level: The name or alias of a level (see `isolation_levels`), or several separated by
-            commas. `linearizable-keys` may be one of them.
+            commas. `linearizable-keys` and the session guarantees may be among them.
         initial: The initial value of all registers, or a mapping from keys to initial values.
         allow: The names of single-read anomalies to tolerate, such as "internal" or "G1a", as a
             sequence or separated by commas.
@@ -138,9 +146,15 @@ class TransactionChecker(StagedChecker):
         """
         try:
             txns = parse_transactions(history)
-            if self._initial is None:
+            if self._lacks_single_operations(txns):
+                message = (
+                    "the session guarantees and PRAM apply to single reads and writes of "
+                    "registers; for transactions, check a level such as strong-session-causal"
+                )
+                yield CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
+            elif self._initial is None:
                 yield from self._check_transactions(txns, budget)
-            elif txns.is_list_append and (len(txns.elements) or txns.is_write.any()):
+            elif _has_list_elements(txns):
                 message = "an initial value only applies to registers; lists always start empty"
                 yield CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
             else:
@@ -151,6 +165,17 @@ class TransactionChecker(StagedChecker):
             yield CheckResult.unknown(error.finding(history))
         except TooManyReadsError as error:
             yield CheckResult.unknown(FindingCode.SEARCH_LIMIT.finding(str(error)))
+
+    def _lacks_single_operations(self, txns: TransactionTable) -> bool:
+        """Return whether a requested level needs single operations, but the history has others."""
+        if set(SESSION_LEVELS).isdisjoint(self._levels):
+            return False
+        return _has_list_elements(txns) or bool(txns.position.any())
+
+    def _list_requested_levels(self, txns: TransactionTable) -> tuple[IsolationLevel, ...]:
+        if txns.is_plain:
+            return tuple(dict.fromkeys(map(with_session_order, self._levels)))
+        return self._levels
 
     def _check_with_initial_values(
         self, txns: TransactionTable, budget: CheckBudget
@@ -224,9 +249,10 @@ class TransactionChecker(StagedChecker):
 
         lists_disagree = any(anomaly.name == "incompatible-order" for anomaly in anomalies)
         consistent = _drop_inconsistent_reads(checked, anomalies)
-        levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
+        requested = self._list_requested_levels(txns)
+        levels = [level for level in requested if level in LEVELS]
         weaker = {weaker for level in levels for weaker in implied_levels(level)}
-        if LINEARIZABLE_KEYS not in self._levels:  # Linearizability forbids every read anomaly.
+        if len(levels) == len(requested):  # The other levels forbid every read anomaly.
             anomalies = [
                 anomaly
                 for anomaly in anomalies
@@ -240,12 +266,18 @@ class TransactionChecker(StagedChecker):
         if lists_disagree:  # The lists may agree, apart from appends that were rolled back.
             views.append(drop_uncommitted_elements(txns))
 
-        unexplained = self._make_unexplained_result(data)
+        unexplained = _make_unexplained_result(requested, data)
         if anomalies:
             yield unexplained
+        session_results = {
+            level: check_session_level(reads_from, level, budget)
+            for level in requested
+            if level in SESSION_LEVELS
+        }
         level_results = iter_level_results(reads_from, budget, levels)
         results = next(level_results)
-        verdict = worst_verdict(results[level].verdict for level in levels)
+        decisive = [*(results[level] for level in levels), *session_results.values()]
+        verdict = worst_verdict(result.verdict for result in decisive)
         if verdict == Verdict.INVALID and not anomalies:
             yield unexplained
         elif verdict == Verdict.VALID and not (views or LINEARIZABLE_KEYS in self._levels):
@@ -262,6 +294,9 @@ class TransactionChecker(StagedChecker):
             per_key, key_cycles = _check_per_key(consistent, clean_results, budget)
             results[LINEARIZABLE_KEYS] = LevelResult(Verdict.INVALID) if anomalies else per_key
             cycles += key_cycles
+        cycles += _explain_session_cycles(checked, reads_from, session_results, budget)
+        for level, result in session_results.items():
+            results[level] = LevelResult(Verdict.INVALID) if anomalies else result
         for view in views:
             relation = _reads_from_without_anomalies(view)
             violated = _check_information_flow(relation, results, budget)
@@ -280,13 +315,14 @@ class TransactionChecker(StagedChecker):
         budget: CheckBudget,
     ) -> CheckResult:
         """Combine the results of all isolation levels into one, and summarize them in `data`."""
-        verdict = worst_verdict(results[level].verdict for level in self._levels)
-        data |= _summarize_levels(results, self._levels)
+        requested = self._list_requested_levels(txns)
+        verdict = worst_verdict(results[level].verdict for level in requested)
+        data |= _summarize_levels(results, requested, is_plain=txns.is_plain)
         if allowed_counts:
             data["allowed"] = dict(allowed_counts)
             data["statement"] += _format_allowed(allowed_counts, data["strongest"] != "none")
         if verdict == Verdict.UNKNOWN:
-            causes = (results[level].cause for level in self._levels)
+            causes = (results[level].cause for level in requested)
             return CheckResult.unknown(next(filter(None, causes)), data)
         result = CheckResult(Verdict.VALID, None, data)
         if verdict == Verdict.INVALID:
@@ -300,13 +336,6 @@ class TransactionChecker(StagedChecker):
         if omitted and (limit := budget.exceeded_limit()):
             return replace(result, omitted=tuple(omitted), omitted_because=limit)
         return result
-
-    def _make_unexplained_result(self, data: Mapping[str, Any]) -> CheckResult:
-        """Build the invalid result that precedes the search for the anomalies."""
-        names = " and ".join(level.name for level in self._levels)
-        finding = FindingCode.TRANSACTION_ANOMALY.finding(f"the history does not satisfy {names}")
-        omitted = Detail.COUNTEREXAMPLE, Detail.CONSISTENCY_LEVELS
-        return replace(CheckResult.invalid(finding, dict(data)), omitted=omitted)
 
     def _relax_lists(
         self, txns: TransactionTable, reads_from: ReadsFrom, counts: Counter[str]
@@ -328,6 +357,21 @@ class TransactionChecker(StagedChecker):
         """Return the reads that have the anomaly `name`, or none unless it is allowed."""
         anomalies = reads_from.anomalies if name in self._allowed else ()
         return [anomaly.read for anomaly in anomalies if anomaly.name == name]
+
+
+def _has_list_elements(txns: TransactionTable) -> bool:
+    """Return whether the keys are certainly lists. Reads of null could also be of registers."""
+    return txns.is_list_append and bool(len(txns.elements) or txns.is_write.any())
+
+
+def _make_unexplained_result(
+    levels: Sequence[IsolationLevel], data: Mapping[str, Any]
+) -> CheckResult:
+    """Build the invalid result that precedes the search for the anomalies."""
+    names = " and ".join(level.name for level in levels)
+    finding = FindingCode.TRANSACTION_ANOMALY.finding(f"the history does not satisfy {names}")
+    omitted = Detail.COUNTEREXAMPLE, Detail.CONSISTENCY_LEVELS
+    return replace(CheckResult.invalid(finding, dict(data)), omitted=omitted)
 
 
 def _count_reads(txns: TransactionTable, reads: Sequence[int]) -> int:
@@ -422,6 +466,22 @@ def _explain_cycles(
     return list({(cycle.kind, *cycle.edges): cycle for cycle in reversed(cycles)}.values())[::-1]
 
 
+def _explain_session_cycles(
+    txns: TransactionTable,
+    reads_from: ReadsFrom,
+    results: Mapping[IsolationLevel, LevelResult],
+    budget: CheckBudget,
+) -> list[Violation]:
+    """Return a violation for each of the SESSION_LEVELS in `results` that a cycle violates."""
+    return [
+        AnomalyExplainer(txns).explain_cycle(
+            _minimize_proof(reads_from, result.proof, level, budget), level
+        )
+        for level, result in results.items()
+        if result.proof
+    ]
+
+
 def _may_have_other_cycles(
     results: Mapping[IsolationLevel, LevelResult], levels: Collection[IsolationLevel]
 ) -> bool:
@@ -479,12 +539,13 @@ def _minimize_proof(
     of the transactions. The result may not be minimal if the budget runs out, or if the proof has
     more than MAX_TXNS_TO_MINIMIZE transactions.
     """
+    check = check_session_level if level in SESSION_LEVELS else check_level
 
     def is_sufficient(subset: list[int]) -> bool:
         nonlocal proof
         kept = proof.transactions().intersection(subset)
         if kept != proof.transactions() and not budget.exceeded_limit():
-            proof = check_level(reads_from.restrict_to(sorted(kept)), level, budget).proof or proof
+            proof = check(reads_from.restrict_to(sorted(kept)), level, budget).proof or proof
         return proof.transactions() <= kept
 
     # Try to remove the latest transactions first.
@@ -572,35 +633,70 @@ def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[s
 
 
 def _summarize_levels(
-    results: Mapping[IsolationLevel, LevelResult], requested: Sequence[IsolationLevel]
+    results: Mapping[IsolationLevel, LevelResult],
+    requested: Sequence[IsolationLevel],
+    *,
+    is_plain: bool,
 ) -> dict[str, Any]:
     """Summarize which isolation levels hold, for the `data` of the check result.
 
     `strongest` names the strongest level that holds, `statement` is a one-line summary, and
     `models` has the verdict for each level that was decided.
     """
-    held = [level for level in LEVELS if results[level].verdict == Verdict.VALID]
+    verdicts = {level: result.verdict for level, result in results.items()}
+    if is_plain:
+        verdicts = {
+            level: verdict
+            for level, verdict in verdicts.items()
+            if level == with_session_order(level)
+        }
+    held = [level for level in LEVELS if verdicts.get(level) == Verdict.VALID]
+    if is_plain:  # The weaker levels differ in how they treat the parts of a transaction.
+        held = [level for level in held if IsolationLevel(CAUSAL) in implied_levels(level)]
     below = {weaker for level in held for weaker in implied_levels(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")
+    if any(verdicts[level] != Verdict.VALID for level in requested):
+        statement = _state_violated_levels(verdicts, requested, strongest)
+    elif is_plain:
+        statement = " and ".join(level.name for level in requested)
+        if verdicts[STRICT_SERIALIZABLE] == Verdict.INVALID:
+            statement += ", but not linearizable"
+    else:
+        statement = _state_held_levels(verdicts, requested, strongest)
+    decided = {
+        level.name: verdict for level, verdict in verdicts.items() if verdict != Verdict.UNKNOWN
+    }
+    return {"strongest": strongest, "statement": statement, "models": decided}
 
+
+def _state_violated_levels(
+    verdicts: Mapping[IsolationLevel, Verdict], requested: Sequence[IsolationLevel], strongest: str
+) -> str:
+    """Name the requested levels that do not hold, and then the others, or else `strongest`."""
     templates = {
         Verdict.INVALID: "does not satisfy {}",
         Verdict.UNKNOWN: "may or may not satisfy {}",
     }
-    not_valid = [level for level in requested if results[level].verdict != Verdict.VALID]
-    denials = [templates[results[level].verdict].format(level.name) for level in not_valid]
-    satisfied = (
-        " and ".join(level.name for level in requested if level not in not_valid) or strongest
-    )
-    statement = ", ".join(denials) if denials else strongest
-    if denials and held:
-        statement += f", but satisfies {satisfied}"
-    if LINEARIZABLE_KEYS in requested and not denials and strongest != DEFAULT_LEVEL:
-        statement = f"{strongest} and {LINEARIZABLE_KEYS.name}" if held else LINEARIZABLE_KEYS.name
+    held = [level for level in requested if verdicts[level] == Verdict.VALID]
+    clauses = [
+        templates[verdicts[level]].format(level.name) for level in requested if level not in held
+    ]
+    satisfied = " and ".join(level.name for level in held) or strongest
+    if satisfied != "none":
+        clauses.append(f"but satisfies {satisfied}")
+    return ", ".join(clauses)
 
-    decided = {
-        level.name: result.verdict
-        for level, result in results.items()
-        if result.verdict != Verdict.UNKNOWN
-    }
-    return {"strongest": strongest, "statement": statement, "models": decided}
+
+def _state_held_levels(
+    verdicts: Mapping[IsolationLevel, Verdict], requested: Sequence[IsolationLevel], strongest: str
+) -> str:
+    """Name the levels that hold, and any requested one that holds only without session order."""
+    if strongest == STRICT_SERIALIZABLE.name:
+        return strongest
+    names = [] if strongest == "none" else [strongest]
+    names += [level.name for level in requested if level not in LEVELS]
+    statement = " and ".join(names)
+    for variant in map(with_session_order, requested):
+        if verdicts[variant] == Verdict.INVALID:
+            statement += f", but not {variant.name}, which adds the order of each client"
+    return statement

@@ -24,7 +24,12 @@ from weaklink.checker.transactions.graph_kernels import (
     EdgeColumns,
     WriterIndex,
 )
-from weaklink.checker.transactions.isolation_levels import NO_ORDER, REAL_TIME_ORDER, IsolationLevel
+from weaklink.checker.transactions.isolation_levels import (
+    NO_ORDER,
+    REAL_TIME_ORDER,
+    SESSION_ORDER,
+    IsolationLevel,
+)
 from weaklink.checker.transactions.micro_ops import Column
 from weaklink.checker.transactions.reads_from import (
     INITIAL_WRITER,
@@ -125,6 +130,7 @@ class DependencyGraph:
             self._add_precedence(writer[rows], reader[rows], READS_FROM, rows)
         else:
             self._add_replacement_edges()
+            self._add_future_read_edges()
         self.node_count = self.events_per_txn * self.txn_count + self.time_node_count
         self.base_edge_count = self.edge_count  # the edges that do not depend on write order
 
@@ -189,6 +195,20 @@ class DependencyGraph:
         is_ordered = np.isin(key, reads_from.version_order[0])
         rows = np.flatnonzero(reads_from.precedes_write & is_committed & ~is_ordered)
         self.add_write_order(writer[rows], reader[rows], REPLACED, rows)
+
+    def _add_future_read_edges(self) -> None:
+        """Add the wr edges whose reader precedes their writer in the order of the level.
+
+        Read uncommitted lets a transaction read a write before its commit, but not before its call.
+        """
+        reads_from = self.reads_from
+        reader, _, writer = reads_from.reads
+        is_early = (writer != INITIAL_WRITER) & (reads_from.ret[reader] < reads_from.call[writer])
+        if self.level.order == SESSION_ORDER:
+            is_early &= reads_from.process[reader] == reads_from.process[writer]
+        if self.level.order != NO_ORDER:
+            rows = np.flatnonzero(is_early)
+            self._add_precedence(writer[rows], reader[rows], READS_FROM, rows)
 
     def _add_real_time_edges(self) -> None:
         """Add edges that order T1 before T2 whenever T1 returned before T2 was called.

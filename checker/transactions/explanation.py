@@ -227,6 +227,7 @@ class AnomalyExplainer:
             others,
             edges,
             notes=notes,
+            all_keys=True,
             kind=anomaly,
             fields=fields,
             op_names=tuple(self._writer.names.items()),

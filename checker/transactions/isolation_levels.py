@@ -24,7 +24,8 @@ value it read.
 | repeatable read, serializable | any |
 
 *Strong session* levels also allow session order wherever a cycle may have wr, and *strong* levels
-allow real-time order too.
+allow real-time order too. Read uncommitted counts a wr dependency only if that order puts the
+reader before the writer. `session_guarantees` defines further levels, for single operations.
 
 Sources: Adya 1999 (PL-1 to PL-3); Cerone, Bernardi and Gotsman, CONCUR 2015; Biswas and Enea,
 OOPSLA 2019, whose "read committed" is called monotonic atomic view here.
@@ -114,8 +115,16 @@ def _normalize_name(name: str) -> str:
 
 LEVELS = tuple(IsolationLevel(name, order) for order in ORDERS for name in WEAKER_LEVELS)
 STRICT_SERIALIZABLE = IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER)
-# Not in LEVELS, because it neither implies serializability nor follows from it.
+SEQUENTIAL = IsolationLevel(SERIALIZABLE, SESSION_ORDER)
+
+# The remaining levels are not in LEVELS, because each is checked by itself.
 LINEARIZABLE_KEYS = IsolationLevel("linearizable for each key")
+READ_YOUR_WRITES = IsolationLevel("read your writes")
+MONOTONIC_READS = IsolationLevel("monotonic reads")
+MONOTONIC_WRITES = IsolationLevel("monotonic writes")
+WRITES_FOLLOW_READS = IsolationLevel("writes follow reads")
+PRAM = IsolationLevel("PRAM")
+SESSION_LEVELS = (READ_YOUR_WRITES, MONOTONIC_READS, MONOTONIC_WRITES, WRITES_FOLLOW_READS, PRAM)
 
 _LEVELS_BY_NAME = {
     _normalize_name(f"{one.order} {name}"): one
@@ -126,6 +135,8 @@ _LEVELS_BY_NAME |= dict.fromkeys(
     ("strict", STRICT_SERIALIZABLE.name, "strict serializability", "pl ss"), STRICT_SERIALIZABLE
 )
 _LEVELS_BY_NAME |= dict.fromkeys(("linearizable keys", LINEARIZABLE_KEYS.name), LINEARIZABLE_KEYS)
+_LEVELS_BY_NAME |= {_normalize_name(level.name): level for level in SESSION_LEVELS}
+_LEVELS_BY_NAME["sequential"] = SEQUENTIAL
 
 
 def parse_level(name: str) -> IsolationLevel:
@@ -143,8 +154,16 @@ def parse_level(name: str) -> IsolationLevel:
         return _LEVELS_BY_NAME[_normalize_name(name)]
     if suggestion := find_suggestion(name, _LEVELS_BY_NAME):
         raise ValueError(f"unknown level {name!r}: {suggestion.question}")
-    known_names = [*(level.name for level in LEVELS), "linearizable keys"]
+    known_names = [level.name for level in (*LEVELS, *SESSION_LEVELS)]
+    known_names += ["linearizable keys", "sequential"]
     raise ValueError(f"unknown level {name!r}: one of {', '.join(sorted(known_names))}")
+
+
+def with_session_order(level: IsolationLevel) -> IsolationLevel:
+    """Return the strong session variant of a level that respects no order, or else the level."""
+    if level in LEVELS and level.order == NO_ORDER:
+        return IsolationLevel(level.isolation, SESSION_ORDER)
+    return level
 
 
 @cache

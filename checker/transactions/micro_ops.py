@@ -3,6 +3,8 @@
 A transaction is a `txn` operation whose value is a list of micro-operations. For lists, these are
 `["r", key, null]` and `["append", key, element]`. Registers use `["w", key, value]` instead of
 `append`. In the completion, the values that were read replace the nulls.
+
+A plain `read` or `write` of a register is a transaction with one micro-operation.
 """
 
 from __future__ import annotations
@@ -29,7 +31,8 @@ from weaklink.harness.history.integer_encoding import (
     object_code,
     replace_object_codes,
 )
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
+from weaklink.harness.history.micro_op_text import is_micro_op_list, is_plain_op, list_micro_ops
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES, Op
 from weaklink.harness.history.values import (
     SELF_KEYED_TYPES,
     format_key_name,
@@ -76,6 +79,7 @@ class TransactionTable(Struct, frozen=True):
         value_count: An exclusive upper bound on value IDs.
         key_names: The original keys.
         is_list_append: Whether the keys hold lists instead of registers.
+        is_plain: Whether all transactions are plain reads and writes.
         initial_values: By key, its initial value, which value 0 then stands for. Empty if all are
             null.
         element_indices: The index of each entry of `elements` in the original list. None unless
@@ -102,6 +106,7 @@ class TransactionTable(Struct, frozen=True):
     value_count: int
     key_names: Sequence[Any]
     is_list_append: bool
+    is_plain: bool = False
     initial_values: Sequence[Any] = ()
     element_indices: Column | None = None
     parent_keys: Column | None = None
@@ -121,9 +126,7 @@ class TransactionTable(Struct, frozen=True):
 
     def raw_value(self, micro_op: int) -> Any:
         """Return a micro-operation's value as recorded in the history."""
-        txn = self.txn[micro_op]
-        indices = self.completion_index if OP_TYPES[self.outcome[txn]] == OK else self.invoke_index
-        return self.history.ops[int(indices[txn])].value[self.position[micro_op]][2]
+        return list_micro_ops(self.get_call(self.txn[micro_op]))[self.position[micro_op]][2]
 
     def checked_indices(self, read: int) -> Sequence[int]:
         """Return the positions of the elements to check in the result of a list read.
@@ -179,7 +182,7 @@ def parse_transactions(history: History) -> TransactionTable:
     sources = np.where(is_ok, completions, invokes)  # Only an ok completion has the results.
     with gc_paused():
         micro_op_columns = (columns and _parse_columns(columns, invokes, sources)) or _parse_ops(
-            history, invokes, sources
+            history
         )
     txn, _, is_write, *_ = micro_op_columns
     is_read = is_ok[txn] & ~is_write
@@ -381,22 +384,21 @@ def _number_values(codes: Column, object_count: int, max_count: int) -> int:
     return value_count
 
 
-def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any, ...]:
+def _parse_ops(history: History) -> tuple[Any, ...]:
     """Parse the reads and writes of all transactions into the columns of a `TransactionTable`.
 
-    For each transaction, `invokes` has the index of its invocation, and `sources` that of the entry
-    to parse: the completion if it is ok. The result is `(txn, key, is_write, value, size, elements,
-    value_count, key_names, is_list_append)`.
+    The result has its fields from `txn` to `is_plain`.
 
     Raises:
         MalformedHistoryError: If a transaction is malformed.
     """
     _validate(history, "")
-    txn_values = [history.ops[i].value for i in sources.tolist()]
+    txn_values = list(map(list_micro_ops, history.calls))
+    plain_count = sum(is_plain_op(call.invoke) for call in history.calls)
     rows = list(chain.from_iterable(txn_values))
     fs, keys, cells = zip(*rows, strict=True) if rows else ((), (), ())
     is_list_append = APPEND in fs or (
-        WRITE not in fs and _LIST_READ_TYPES.issuperset(map(type, cells))
+        WRITE not in fs and not plain_count and _LIST_READ_TYPES.issuperset(map(type, cells))
     )
     is_write = np.array([f != READ for f in fs], np.bool_)
 
@@ -414,10 +416,11 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
     _, value, elements = np.split(numbers, [1, 1 + len(cells)])
     if is_list_append:
         value = np.where(is_write, value, np.cumsum(size) - size)
-    txn = np.repeat(np.arange(len(invokes)), list(map(len, txn_values)))
+    txn = np.repeat(np.arange(len(txn_values)), list(map(len, txn_values)))
     key = _intern_values(keys)
     names = tuple(dict(zip(key.tolist(), keys, strict=True)).values())
-    return txn, key, is_write, value, size, elements, len(numbers), names, is_list_append
+    is_plain = 0 < plain_count == len(txn_values)
+    return txn, key, is_write, value, size, elements, len(numbers), names, is_list_append, is_plain
 
 
 def _intern_values(values: Sequence[Any]) -> Column:
@@ -429,11 +432,6 @@ def _intern_values(values: Sequence[Any]) -> Column:
     return np.fromiter(map(ids.__getitem__, keys), np.int64, len(keys))
 
 
-def _is_micro_op_list(value: Any) -> bool:
-    """Return whether a value is a list of lists, which makes any operation a transaction."""
-    return isinstance(value, (list, tuple)) and all(isinstance(p, (list, tuple)) for p in value)
-
-
 def _validate(history: History, write_f: str) -> None:
     """Raise MalformedHistoryError for the first malformed transaction in the history.
 
@@ -443,16 +441,11 @@ def _validate(history: History, write_f: str) -> None:
     for index in history.invocation_indices:
         op = history.ops[index]
         completion = history.partner[index]
-        if op.f != TXN and not _is_micro_op_list(op.value):
-            raise MalformedHistoryError(
-                f"{op.f} is not a transaction: its value must be {EXPECTED_FORMAT}", index
-            )
-        if op.key is not UNSET:
-            key_text = f"key {formatting.format_value(op.key)}"
-            raise MalformedHistoryError(
-                f"unexpected {key_text}: a transaction lists its keys in its micro-operations",
-                index,
-            )
+        if is_plain_op(op) and write_f != APPEND:
+            write_f = WRITE
+            continue
+        if error := _invocation_error(op):
+            raise MalformedHistoryError(error, index)
 
         lines = [(index, op.value)]
         if completion >= 0 and history.ops[completion].type == OK:
@@ -471,6 +464,16 @@ def _validate(history: History, write_f: str) -> None:
                     write_f = micro_op[0]
         if len(lines) == 2 and (error := _completion_error(op.value, lines[1][1], write_f)):
             raise MalformedHistoryError(error, completion)
+
+
+def _invocation_error(op: Op) -> str:
+    """Return an error message if `op` does not invoke a transaction, and otherwise ""."""
+    if op.f != TXN and not is_micro_op_list(op.value):
+        return f"{op.f} is not a transaction: its value must be {EXPECTED_FORMAT}"
+    if op.key is not UNSET:
+        key_text = f"key {formatting.format_value(op.key)}"
+        return f"unexpected {key_text}: a transaction lists its keys in its micro-operations"
+    return ""
 
 
 def _micro_op_error(micro_op: Any, write_f: str) -> str:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from weaklink.harness.history.formatting import format_unquoted, format_value
 from weaklink.harness.history.history import Call
+from weaklink.harness.history.op import Op
 
 MAX_WHOLE_LIST = 6  # Longer lists are abbreviated.
+UNNAMED_KEY = "register"  # The key of plain reads and writes that have none.
 TAIL_LENGTH = 3  # An abbreviated list keeps this many of its last elements.
 
 
@@ -44,8 +46,28 @@ def abbreviate_value(value: Any, cited: Collection[int] = (), prefix: str = "") 
     return MarkedText(text.removesuffix(", ") + "]", tuple(marks))
 
 
+def is_micro_op_list(value: Any) -> bool:
+    """Return whether a value is a list of lists, which makes an op without a key a transaction."""
+    return isinstance(value, (list, tuple)) and all(isinstance(p, (list, tuple)) for p in value)
+
+
+def is_plain_op(invoke: Op) -> bool:
+    """Return whether an invocation is a plain read or write of one register."""
+    if invoke.f not in ("read", "write"):
+        return False
+    return invoke.key is not UNSET or not is_micro_op_list(invoke.value)
+
+
 def list_micro_ops(call: Call) -> Sequence[Sequence[Any]]:
-    """Return the `[f, key, value]` of each micro-operation, with results if it committed."""
+    """Return the `[f, key, value]` of each micro-operation, with results if it committed.
+
+    A plain read or write is a transaction with one micro-operation.
+    """
+    if is_plain_op(call.invoke):
+        key = UNNAMED_KEY if call.invoke.key is UNSET else call.invoke.key
+        if call.invoke.f == "write":
+            return [["w", key, call.invoke.value]]
+        return [["r", key, call.result if call.is_ok else None]]
     micro_ops: Sequence[Sequence[Any]] = call.result if call.is_ok else call.invoke.value
     return micro_ops
 

@@ -29,7 +29,8 @@ from weaklink.workloads.keys import (
     KeyPoolOptions,
     WritesPerKey,
 )
-from weaklink.workloads.transactions import MAX_TXN_LENGTH, IsolationLevels, TxnOpGenerator
+from weaklink.workloads.level_option import IsolationLevels
+from weaklink.workloads.transactions import MAX_TXN_LENGTH, TxnOpGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     CONFLICT_CODES,
     RETRY_DELAY,

@@ -16,12 +16,14 @@ from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_V
 from weaklink.checker.lookup import (
     JEPSEN_PREFIX,
     MODEL_ALIASES,
+    REGISTER_TRANSACTION_MODEL,
     STALENESS_MODEL,
     TRANSACTION_MODELS,
     ZOOKEEPER_MODEL,
     build_workload_checker,
     find_model,
     is_custom_model,
+    is_register_transaction_model,
     list_model_names,
 )
 from weaklink.harness.base.cpu_count import available_cpus
@@ -110,8 +112,11 @@ def parse_check_options(
     if model == "lin-kv":  # Its values are [key value] pairs, unless operations have a key.
         partition_by = partition_by or "key"
     model = MODEL_ALIASES.get(model, model)
+    if consistency_models and model == "register":
+        model = REGISTER_TRANSACTION_MODEL
     if consistency_models and model not in TRANSACTION_MODELS:
-        raise UserError(f"--consistency-models: requires --model {' or '.join(TRANSACTION_MODELS)}")
+        models = " or ".join(TRANSACTION_MODELS)
+        raise UserError(f"--consistency-models: requires --model {models}, or register")
     model, checker_options = _resolve_model_options(
         f"{model}:{consistency_models}" if consistency_models else model,
         initial_value,
@@ -123,7 +128,8 @@ def parse_check_options(
 
     _check_partition_option(model, partition_by)
     workload = build_workload_checker(model)
-    if (model == STALENESS_MODEL or workload) and partition_by == "none":
+    is_per_key = model == STALENESS_MODEL or (workload and not is_register_transaction_model(model))
+    if is_per_key and partition_by == "none":
         raise UserError(f"--partition-by: {model} always checks each key separately")
     if model != STALENESS_MODEL and (max_staleness or max_staleness_versions is not None):
         raise UserError(f"--max-staleness: requires --model {STALENESS_MODEL}")
@@ -165,7 +171,7 @@ def _check_partition_option(model: str, partition_by: str) -> None:
     if model == ZOOKEEPER_MODEL and partition_by:
         raise UserError("--partition-by: zookeeper checks all znodes as one object")
     base_name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
-    if base_name in TRANSACTION_MODELS and partition_by:
+    if base_name == "list-append" and partition_by:
         raise UserError(
             f"--partition-by: {base_name} checks all keys together, because transactions span keys"
         )
@@ -200,7 +206,7 @@ def _resolve_model_options(
     options: dict[str, Any] = {"allow": allowed_anomalies} if allowed_anomalies else {}
     if initial_value is None:
         return model, options
-    if name == "rw-register":
+    if name == REGISTER_TRANSACTION_MODEL:
         return model, options | {"initial": initial_value}
     if model not in MODELS_WITH_INITIAL_VALUE:
         raise UserError(

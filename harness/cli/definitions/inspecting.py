@@ -68,7 +68,9 @@ class ModelOption(click.Option):
     metavar="MODEL,...",
     help="Consistency models that transactions must satisfy, such as read-committed, "
     "snapshot-isolation, serializable or linearizable-keys. An isolation level can have "
-    "the prefix strong-session- or strong-. Default: strict-serializable.",
+    "the prefix strong-session- or strong-. For plain reads and writes of registers, also "
+    "causal, pram, read-your-writes, monotonic-reads, monotonic-writes or "
+    "writes-follow-reads. Default: strict-serializable.",
 )
 @click.option(
     "--allow-anomalies",

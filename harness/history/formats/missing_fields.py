@@ -12,6 +12,11 @@ from weaklink.harness.history.values import values_equal
 
 EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
 
+ONLY_COMPLETIONS_NOTE = (
+    "the history has only completions: assuming that each operation was invoked as early as "
+    "possible"
+)
+
 
 def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[str, ...]]:
     """Fill in the fields and events that histories written for Elle may omit.
@@ -52,11 +57,7 @@ def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[st
 
     if has_invocations or not clients:
         return rows, assumptions
-    assumption = (
-        "the history has only completions: assuming that each operation was invoked as early as "
-        "possible"
-    )
-    return _insert_invocations(rows), (*assumptions, assumption)
+    return _insert_invocations(rows), (*assumptions, ONLY_COMPLETIONS_NOTE)
 
 
 def _assign_processes(clients: Sequence[dict[str, Any]]) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 from traceback import extract_tb
 from typing import Any, TypeVar
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.ambiguous_null import find_ambiguous_null
@@ -39,6 +39,7 @@ from weaklink.checker.lookup import (
     build_workload_checker,
     find_model,
     is_custom_model,
+    is_register_transaction_model,
 )
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
@@ -59,8 +60,10 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.import_assumptions import describe_assumptions
+from weaklink.harness.history.formats.missing_fields import ONLY_COMPLETIONS_NOTE
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import OK
+from weaklink.harness.history.micro_op_text import is_plain_op
+from weaklink.harness.history.op import INVOKE, OK, Op
 from weaklink.harness.store import history_loader
 
 T = TypeVar("T")
@@ -467,6 +470,8 @@ def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]
     history = history_loader.load(
         path, split_key=options.partition_by == "key", columns=options.columns
     )
+    if is_register_transaction_model(options.model) and not options.partition_by:
+        history = _split_keyed_reads_and_writes(history)
     if options.model == ZOOKEEPER_MODEL:
         from weaklink.checker.zookeeper.committed_log import validate_history_fields
 
@@ -477,6 +482,39 @@ def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]
     return history, describe_assumptions(
         history, cas_mismatch=options.cas_mismatch, informative_errors=errors
     )
+
+
+def _split_keyed_reads_and_writes(history: History) -> History:
+    """Split the values of plain reads and writes, if every recorded value is a pair.
+
+    That includes the invocations of reads, which jepsen.independent records as `[key nil]`.
+    """
+    has_invocations = ONLY_COMPLETIONS_NOTE not in history.assumptions
+    recorded = (op for op in history.ops if has_invocations or op.type != INVOKE)
+    if not all(_has_keyed_value(op) for op in recorded if op.is_client):
+        return history
+    ops = []
+    for op, partner in zip(history.ops, history.partner, strict=True):
+        if not op.is_client:
+            ops.append(op)
+        elif op.value is None:  # The loader made up this invocation of a read.
+            ops.append(replace(op, key=history.ops[partner].value[0]))
+        else:
+            ops.append(replace(op, key=op.value[0], value=op.value[1]))
+    split = History(
+        ops,
+        node_states=history.node_states,
+        line_numbers=history.line_numbers,
+        is_timed=history.is_timed,
+    )
+    split.value_format = history.value_format
+    split.assumptions = (*history.assumptions, "reading values as [key value] pairs")
+    return split
+
+
+def _has_keyed_value(op: Op) -> bool:
+    is_pair = isinstance(op.value, list) and len(op.value) == 2
+    return is_pair and op.key is UNSET and is_plain_op(op)
 
 
 def _match_initial_value(options: CheckOptions, history: History) -> CheckOptions:

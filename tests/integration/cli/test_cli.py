@@ -940,7 +940,7 @@ def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
         == 254
     )
     assert "unknown level 'snapshots': did you mean" in capsys.readouterr().err
-    assert main(["check", "h.edn", "--model", "register", *level]) == 254
+    assert main(["check", "h.edn", "--model", "counter", *level]) == 254
     assert (
         "--consistency-models: requires --model list-append or rw-register"
         in capsys.readouterr().err

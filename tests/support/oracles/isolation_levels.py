@@ -162,6 +162,11 @@ class VisibilityOracle:
         }
         return {u for u in writers if u != t and self.txns[u].outcome == "ok"}
 
+    def later_writers(self, t: int) -> set[int]:
+        """Return the transactions whose values `t` read, although they must follow it."""
+        pairs = [(key, value) for f, key, value in self.txns[t].micro_ops if f == "r"]
+        return {u for pair in pairs if self._must_precede(t, u := self.writer.get(pair, t))}
+
     def _visible_set_per_read(self, t: int, order: CommitOrder) -> set[int] | None:
         """Return the writers that `t` read from if each read has its own view, or None.
 
@@ -222,6 +227,10 @@ def satisfies_level(txns: Sequence[OracleTransaction], level: IsolationLevel) ->
         return False
     definite = [t for t, txn in enumerate(txns) if txn.outcome == "ok"]
     indeterminate = [t for t, txn in enumerate(txns) if txn.outcome == "info"]
+    if level.isolation == READ_UNCOMMITTED:  # A write that was read must have been called.
+        everything = VisibilityOracle(txns, frozenset(definite + indeterminate), level)
+        if any(everything.later_writers(t) for t in definite):
+            return False
     search = (
         _search_snapshot_schedules
         if level.isolation in (PREFIX, SNAPSHOT)

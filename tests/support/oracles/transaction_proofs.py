@@ -106,7 +106,8 @@ class RegisterProofVerifier:
         a = self.txns[step.source]
         b = self.txns[step.target]
         if step.kind == "wr":
-            assert self.level.isolation != READ_UNCOMMITTED and step.source != step.target
+            assert step.source != step.target
+            assert self.level.isolation != READ_UNCOMMITTED or b.ret < a.call
             key = self.keys[step.key]
             self.assert_read(step.target, key, self.final_write(step.source, key))
         elif step.kind == "session":
@@ -248,7 +249,9 @@ class ListProofVerifier(RegisterProofVerifier):
     def is_read_after_own_append(self, step: ProofStep) -> bool:
         """Return whether the target read an element of the source after one of its own."""
         key = self.keys[step.key]
-        assert self.level.isolation != READ_UNCOMMITTED and step.source != step.target
+        assert step.source != step.target
+        if self.level.isolation == READ_UNCOMMITTED:
+            return False
         own = self.appended_values(step.target, key)
         other = self.appended_values(step.source, key)
         return any(

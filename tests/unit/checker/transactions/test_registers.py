@@ -88,7 +88,7 @@ def test_reports_strongest_satisfied_level(sessions: tuple[str, ...], strongest:
         (("wx1 ry2 wy1", "wy2 rx1 wx2"), "G0"),
         (("wx1 ry2 wy1", "wy2 rz3 wz2", "wz3 rx1 wx3"), "G0"),
         (("rx2 wx1 | wx2",), "G0-process"),
-        (("rx2 wx1 | info wx2",), None),  # The second transaction may have aborted.
+        (("wy1 rx2 wx1", "info wx2 ry1 wy2"), None),  # The second transaction may have aborted.
         (("wx1 ry2", "wy2 rx1"), None),  # Only the reads are dirty.
         (("wx1 wx3", "rx1 wx2"), None),  # The second write may have waited for a lock.
         (("wx1 rx2 wx3", "wx2"), None),  # The first write may have been buffered.

@@ -57,7 +57,7 @@ BANK = """[{"type":"invoke","f":"read","process":0,"time":11142323154,"index":0}
         ("jepsen:counter", BANK, 2, "line 2: expected an integer, not"),
         ("adya", BANK, 2, "this workload has no operation read; its operations are insert"),
         ("bank:much", BANK, 254, "'bank' does not accept 'much': the total must be an integer"),
-        ("rw-register:snapshot", BANK, 2, "line 1: read is not a transaction"),
+        ("rw-register:snapshot", SET_FULL, 2, "line 1: add is not a transaction"),
         ("rw-register:snapshots", BANK, 254, "unknown level 'snapshots': did you mean"),
         ("bnk", BANK, 254, "did you mean 'bank'?"),
     ],
