@@ -13,7 +13,6 @@ from weaklink.checker.base.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,
     default_budget,
-    parse_size,
     with_limit_hint,
 )
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
@@ -21,6 +20,7 @@ from weaklink.checker.linearizability.initial_state import match_initial_value
 from weaklink.checker.lookup import coerce_model, resolve_model
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.errors import HistoryError, UserError
+from weaklink.harness.base.sizes import parse_size
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.op import Op

@@ -23,7 +23,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.client.served import Outcome, classify_outcome
 from weaklink.harness.contracts.service_check import ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, key_node_pairs
+from weaklink.harness.contracts.workload import ValueSize, Workload, key_node_pairs
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool, KeyPoolOptions
@@ -259,11 +259,14 @@ class RegisterMixOptions(ReadRoutingOptions):
         keys: The number of registers that are active at a time.
         read_ratio: The fraction of operations that are reads.
         read_mode: Passed on to the system. With `sync`, ZooKeeper syncs before each read.
+        value_size: The size of each written value, such as `100KB`. The history still has only its
+            number.
     """
 
     keys: Count = 5
     read_ratio: Probability = 0.5
     read_mode: Literal["plain", "sync"] | UnsetType = UNSET
+    value_size: ValueSize = 0
 
 
 class RegisterOptions(RegisterMixOptions):
@@ -346,6 +349,7 @@ def _build_workload(
         service_sequence=pool.make_service_sequence(
             source.check_service, read_key, sends_reads=read_ratio > 0
         ),
+        value_size=options.value_size,
     )
 
 

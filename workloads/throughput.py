@@ -16,7 +16,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import Count, OptionCode, OptionError, Probability
 from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.contracts.workload import ValueSize, Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
 from weaklink.workloads.register import read_key
@@ -58,12 +58,15 @@ class LoadOptions(WorkloadOptions):
         writers: The number of clients that only write. The other clients only read.
         write_rate: The writes per second of all writers together. 0, the default, is unlimited.
         read_ratio: Make every client both read and write, with this fraction of reads.
+        value_size: The size of each written value, such as `100KB`. The history still has only its
+            number.
     """
 
     keys: Count = 1
     writers: Annotated[int, Meta(ge=0)] | UnsetType = UNSET
     write_rate: Annotated[float, Meta(ge=0)] | UnsetType = UNSET
     read_ratio: Probability | UnsetType = UNSET
+    value_size: ValueSize = 0
 
     def find_errors(self) -> Iterator[OptionError]:
         if self.writers and self.read_ratio is not UNSET:
@@ -100,4 +103,5 @@ def build_load_workload(options: LoadOptions, *, nodes: Sequence[NodeId], rng: R
         supports_op_list=True,
         supports_pinned_clients=True,
         service_sequence=sequence,
+        value_size=options.value_size,
     )

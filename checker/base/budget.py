@@ -11,7 +11,6 @@ depend on that: `run_within_limits` interrupts any code that is still running sh
 from __future__ import annotations
 
 import os
-import re
 import signal
 import threading
 import time
@@ -25,6 +24,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
+from weaklink.harness.base.sizes import format_size
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 
@@ -47,9 +47,6 @@ WALL_CLOCK_MARGIN: Nanos = 120 * SECOND
 WALL_CLOCK_GRACE: Nanos = 10 * SECOND  # For a search to stop cleanly after that limit.
 MEMORY_POLL_INTERVAL: Nanos = 10 * MS  # Reading the memory usage is slower than reading a clock.
 
-_SIZE_PATTERN = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)I?B?")
-_BYTES_PER_UNIT = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
-_MAX_SIZE_BYTES = 1 << 60
 _STATM_PATH = "/proc/self/statm"
 _CAN_MEASURE_MEMORY = os.path.exists(_STATM_PATH)
 
@@ -324,38 +321,6 @@ def reserve_explanation_time(budget: CheckBudget) -> Iterator[None]:
 
 def _explanation_time(time_limit: Nanos) -> Nanos:
     return max(MIN_EXPLANATION_TIME, int(time_limit * EXPLANATION_TIME_SHARE))
-
-
-def parse_size(size: str | float) -> int:
-    """Convert a size such as "1GB" or "500 MB", or a number, to bytes.
-
-    Raises:
-        ValueError: If `size` is not a valid size.
-
-    >>> parse_size("1GB"), parse_size("500 kb"), parse_size(2e9)
-    (1073741824, 512000, 2000000000)
-    """
-    if isinstance(size, str):
-        match = _SIZE_PATTERN.fullmatch(size.strip().upper())
-        if match:
-            return round(float(match[1]) * _BYTES_PER_UNIT[match[2]])
-    elif (
-        isinstance(size, (int, float)) and not isinstance(size, bool) and 0 < size < _MAX_SIZE_BYTES
-    ):
-        return round(size)
-    raise ValueError(f"expected a size such as 1GB, got {size!r}")
-
-
-def format_size(size_bytes: int) -> str:
-    """Format a number of bytes with a readable unit.
-
-    >>> format_size(2 << 30), format_size(500_000_000), format_size(1000)
-    ('2 GB', '477 MB', '1000 B')
-    """
-    for unit_bytes, unit in ((1 << 30, "GB"), (1 << 20, "MB"), (1 << 10, "KB")):
-        if size_bytes >= unit_bytes:
-            return f"{size_bytes / unit_bytes:.3g} {unit}"
-    return f"{size_bytes} B"
 
 
 def _read_resident_bytes() -> int:

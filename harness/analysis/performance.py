@@ -5,6 +5,7 @@ docs/reference/performance.md states the semantics.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from math import ceil
@@ -13,7 +14,13 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.phases import PhasedRequests, PhasePeriod, RequestSample
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.performance import BusyTimeCounters, MessageCounters, RunPhase
+from weaklink.harness.contracts.performance import (
+    BusyTimeCounters,
+    MessageCounters,
+    NodeActivity,
+    NodeResource,
+    RunPhase,
+)
 from weaklink.harness.history.node_state import NodeId
 
 MIN_REQUESTS = {50: 5, 95: 20, 99: 100, 100: 1}  # What each percentile needs.
@@ -78,10 +85,11 @@ class MessageFigures(Struct, frozen=True):
 
 
 class NodeUtilization(Struct, frozen=True):
-    """The share of a phase, from 0 to 1, that a node spent on the plan's service times."""
+    """The share of a phase, from 0 to 1, that a node spent on one activity at full capacity."""
 
     node: NodeId
     share: float
+    activity: NodeActivity = NodeActivity.PROCESSING
 
 
 class PhaseFigures(Struct, frozen=True):
@@ -92,8 +100,11 @@ class PhaseFigures(Struct, frozen=True):
         total: The figures of all operations together.
         operations: The figures of each operation. All phases of a run have the same names.
         messages: None unless the nodes are simulated state machines, and an operation succeeded.
-        utilization: That of the busiest node. None unless the plan has service times.
+        utilization: That of the busiest node. None unless a simulation has service times, or a
+            bandwidth for its nodes.
         has_precise_throughput: Whether the phase was long enough to measure throughput.
+        asked_tail: The share of the successful reads, from 0 to 1, for which a replica had to ask
+            its chain's tail. None if there is no chain, or no such read.
     """
 
     duration_ns: Nanos
@@ -102,6 +113,7 @@ class PhaseFigures(Struct, frozen=True):
     messages: MessageFigures | None = None
     utilization: NodeUtilization | None = None
     has_precise_throughput: bool = True
+    asked_tail: float | None = None
 
 
 class ThroughputBasis(StrEnum):
@@ -111,6 +123,7 @@ class ThroughputBasis(StrEnum):
     BUSY_CONTROLLER = "busy-controller"  # A live run in which Weaklink had no CPU time to spare.
     BUSY_MACHINE = "busy-machine"  # A live run in which the machine had none.
     SERVICE_TIMES = "service-times"  # A simulation with `service_times`.
+    BANDWIDTH = "bandwidth"  # A simulation without them, but with a limited bandwidth.
     UNLIMITED_CAPACITY = "unlimited-capacity"  # A simulation in which computing takes no time.
 
 
@@ -150,6 +163,7 @@ def measure_performance(
     requested_rate: float | None = None,
     counters: MessageCounters | None = None,
     busy_times: BusyTimeCounters | None = None,
+    tail_queries: Sequence[Nanos] | None = None,
 ) -> RunPerformance:
     """Compute the figures of each phase that a run has."""
     names = requests.list_operations()
@@ -173,6 +187,7 @@ def measure_performance(
             messages,
             utilization,
             requests.has_precise_throughput(phase),
+            _measure_asked_tail(tail_queries, requests, phase),
         )
     return RunPerformance(
         phases, requests.startup, requested_rate, basis, requests.startup_unserved
@@ -227,15 +242,29 @@ def _count_messages(
     return MessageFigures(count_sent(None) / successes, busiest, count_sent(busiest) / successes)
 
 
+def _measure_asked_tail(
+    tail_queries: Sequence[Nanos] | None, requests: PhasedRequests, phase: RunPhase
+) -> float | None:
+    if tail_queries is None or not (reads := requests.select(phase, "read").successes):
+        return None
+    asked = sum(
+        bisect_right(tail_queries, period.end) - bisect_right(tail_queries, period.start)
+        for period in requests.list_periods(phase)
+    )
+    return min(1.0, asked / reads)  # A live report can fall just before its read's phase.
+
+
 def _find_busiest_node(
     counters: BusyTimeCounters, periods: Sequence[PhasePeriod], duration: Nanos
 ) -> NodeUtilization:
-    def measure_busy_time(node: NodeId) -> Nanos:
+    def measure_busy_time(resource: NodeResource) -> Nanos:
         return sum(
-            counters.measure_until(period.end, node) - counters.measure_until(period.start, node)
+            counters.measure_until(period.end, resource)
+            - counters.measure_until(period.start, resource)
             for period in periods
         )
 
-    busiest = max(counters.nodes, key=measure_busy_time)
+    busiest = max(counters.resources, key=measure_busy_time)
+    node, activity = busiest
     # A message counts in full when its service begins, so the sum can exceed the phase.
-    return NodeUtilization(busiest, min(1.0, measure_busy_time(busiest) / duration))
+    return NodeUtilization(node, min(1.0, measure_busy_time(busiest) / duration), activity)

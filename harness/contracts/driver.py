@@ -225,6 +225,7 @@ class DriverConfig(Struct, frozen=True):
         may_destroy_data: Whether the faults may destroy more data than the system tolerates.
         capture_directory: Where a live run of state machines captures its steps and messages,
             without redacting them. None captures nothing.
+        has_composite_ops: Whether `wrap_client` composes operations from those of the system.
     """
 
     spec: SystemSpec
@@ -250,6 +251,7 @@ class DriverConfig(Struct, frozen=True):
     has_unplanned_faults: bool = False
     may_destroy_data: bool = False
     capture_directory: Path | None = None
+    has_composite_ops: bool = False
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""
@@ -304,7 +306,8 @@ class DriverResult(Struct, frozen=True):
         stop_reason: Why the driver abandoned the run before its end, or None if it did not.
         liveness: The result of the `liveness` check, or None if it did not apply.
         message_counters: The messages sent over time, or None if the driver does not count them.
-        busy_times: How long the nodes were busy, if they have service times.
+        busy_times: How long the nodes were busy, if they have service times or a bandwidth.
+        tail_queries: When each read completed that had to ask a chain's tail, in order.
         clock_span: When the run took place, if its nodes were processes.
     """
 
@@ -320,6 +323,7 @@ class DriverResult(Struct, frozen=True):
     message_counters: MessageCounters | None = None
     busy_times: BusyTimeCounters | None = None
     clock_span: ClockSpan | None = None
+    tail_queries: Sequence[Nanos] = ()
 
 
 class DriverStatus(Struct, frozen=True):

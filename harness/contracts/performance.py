@@ -114,22 +114,33 @@ class MessageCounters:
         return self._sent[reading * len(self.replicas) + self.replicas.index(replica)]
 
 
+class NodeActivity(StrEnum):
+    """What a node with a limited capacity can be busy with."""
+
+    PROCESSING = "processing"  # It takes the plan's service times.
+    SENDING = "sending"  # This and the next take the node's bandwidth.
+    RECEIVING = "receiving"
+
+
+NodeResource = tuple[NodeId, NodeActivity]
+
+
 @dataclass
 class BusyTimeCounters:
-    """Readings of how much service time each of `nodes` had used."""
+    """Readings of how long each of `resources` had been busy."""
 
-    nodes: Sequence[NodeId]
+    resources: Sequence[NodeResource]
     _times: array[int] = field(default_factory=lambda: array("q"))
-    _busy: array[int] = field(default_factory=lambda: array("q"))  # By reading, and then node.
+    _busy: array[int] = field(default_factory=lambda: array("q"))  # By reading and resource.
 
-    def record(self, time: Nanos, by_node: list[Nanos]) -> None:
+    def record(self, time: Nanos, by_resource: list[Nanos]) -> None:
         """Add a reading, which must not be earlier than the previous one."""
         self._times.append(time)
-        self._busy.fromlist(by_node)
+        self._busy.fromlist(by_resource)
 
-    def measure_until(self, time: Nanos, node: NodeId) -> Nanos:
-        """Return a node's service time at the last reading up to `time`."""
+    def measure_until(self, time: Nanos, resource: NodeResource) -> Nanos:
+        """Return a resource's busy time at the last reading up to `time`."""
         reading = bisect_right(self._times, time) - 1
         if reading < 0:
             return 0
-        return self._busy[reading * len(self.nodes) + self.nodes.index(node)]
+        return self._busy[reading * len(self.resources) + self.resources.index(resource)]

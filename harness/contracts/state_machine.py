@@ -19,6 +19,8 @@ from weaklink.harness.history.op import Op
 Message = Any  # An immutable msgspec Struct from the tagged union `System.message`.
 WalRecord = Any  # An immutable msgspec Struct from the union `StateMachineSystem.record`.
 
+ASKED_TAIL = "asked-tail"  # A kind of `ReportState`.
+
 
 class Send(Struct, frozen=True, gc=False):
     """An effect that sends a message.
@@ -106,7 +108,7 @@ class RecordObservation(Struct, frozen=True, gc=False):
 class ReportState(Struct, frozen=True, gc=False):
     """An effect that reports a node's state to the harness. It does not affect the node.
 
-    Three kinds have a meaning. Any other kind appears only in the trace and the node's log.
+    Four kinds have a meaning. Any other kind appears only in the trace and the node's log.
 
     - "role" updates `ClusterView.roles`. The data is `{"role": "leader", "epoch": term}`, plus a
       "group" number if the system has several replica groups. A new leader may add a "reason" for
@@ -119,6 +121,8 @@ class ReportState(Struct, frozen=True, gc=False):
       With the capability `demotes_wiped_members`, a node adds
       `"intact": its_name` if it is a member with its current disk.
     - "state" announces a state that can trigger a fault. The data is `{"state": "joining"}`.
+    - ASKED_TAIL comes from a client, and has no data. It says that the read which is now complete
+      had to wait for a chain's tail.
 
     Attributes:
         kind: The kind of report.

@@ -6,12 +6,13 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from weaklink.harness.base.options import Options
+from weaklink.harness.base.options import OptionCode, OptionError, Options, ScalarType
+from weaklink.harness.base.sizes import format_size, parse_size
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import ADD_NODE, TRANSFER
@@ -24,6 +25,21 @@ SAFETY = "safety"  # Violates a guarantee. A checker or an invariant must detect
 LIVENESS = "liveness"  # Only slows or stalls the system. No safety check may fail.
 # Behaves differently, but correctly. Any reported violation is a false positive.
 CORRECT = "correct"
+
+MAX_VALUE_SIZE = 2 << 20  # A live connection buffers only a few such values.
+
+
+def _parse_value_size(written: str | int) -> int:
+    size = 0 if written == 0 else parse_size(written)
+    if size > MAX_VALUE_SIZE:
+        message = f"expected at most {format_size(MAX_VALUE_SIZE)}, got {written}"
+        raise OptionError((), message, OptionCode.OUT_OF_RANGE)
+    return size
+
+
+ValueSize = Annotated[
+    int, ScalarType("a size such as 100KB", {"type": ["string", "integer"]}, _parse_value_size)
+]
 
 
 class WorkloadOptions(Options):
@@ -76,6 +92,8 @@ class Workload(Struct, frozen=True):
         replaces_keys: Whether new keys take the place of the first `keys` during a run.
         service_sequence: The steps with which the service check shows that the system works.
             Without them, each operation only has to succeed again after the faults.
+        value_size: The bytes that clients add to each value of a `write` or `cas`; see
+            `harness.client.padding`.
     """
 
     name: str
@@ -100,6 +118,7 @@ class Workload(Struct, frozen=True):
     smoke_generator: Any = None  # harness.generator.Generator or None
     replaces_keys: bool = False
     service_sequence: ServiceSequence | None = None
+    value_size: int = 0
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """Return the variant of this workload to run on a particular system.

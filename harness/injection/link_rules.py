@@ -35,12 +35,15 @@ class LinkFault:
 
 
 class LinkRules:
-    """The active faults on one directed link."""
+    """The active faults on one directed link.
+
+    `is_healthy` says that a message can simply be passed on: it meets no fault and no limit.
+    """
 
     __slots__ = ("drop_faults", "is_healthy", "shaping_faults")
 
-    def __init__(self) -> None:
-        self.is_healthy = True
+    def __init__(self, is_healthy: bool = True) -> None:
+        self.is_healthy = is_healthy
         self.drop_faults: list[LinkFault] = []
         self.shaping_faults: list[LinkFault] = []
 
@@ -56,9 +59,12 @@ class LinkRules:
 class LinkFaults:
     """All active link faults, indexed by tag and by link."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_limited_bandwidth: bool = False) -> None:
+        self._has_limited_bandwidth = has_limited_bandwidth
         self.active: dict[str, LinkFault] = {}
-        self._rules: defaultdict[DirectedLink, LinkRules] = defaultdict(LinkRules)
+        self._rules: defaultdict[DirectedLink, LinkRules] = defaultdict(
+            lambda: LinkRules(not has_limited_bandwidth)
+        )
 
     def rules_for(self, source: NodeId, target: NodeId) -> LinkRules:
         """Return the rules of the link from `source` to `target`. CLIENTS stands for any client."""
@@ -84,7 +90,9 @@ class LinkFaults:
             rules = self.rules_for(*link)
             rules.drop_faults = [f for f in rules.drop_faults if f is not fault]
             rules.shaping_faults = [f for f in rules.shaping_faults if f is not fault]
-            rules.is_healthy = not rules.drop_faults and not rules.shaping_faults
+            rules.is_healthy = not (
+                rules.drop_faults or rules.shaping_faults or self._has_limited_bandwidth
+            )
         return fault.evidence()
 
 

@@ -23,6 +23,7 @@ class MatrixFigure(StrEnum):
     OUTAGE = "outage"
     MESSAGES = "messages"
     BUSIEST_NODE_MESSAGES = "busiest-node-messages"
+    ASKED_TAIL = "asked-tail"
     ROLE_CHANGES = "role-changes"
 
 

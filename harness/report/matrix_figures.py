@@ -25,6 +25,7 @@ PERCENTILES = {
 RUN_FIGURES = {
     MatrixFigure.MESSAGES: "messages/op",
     MatrixFigure.BUSIEST_NODE_MESSAGES: "busiest node's messages/op",
+    MatrixFigure.ASKED_TAIL: "reads that asked the tail",
     MatrixFigure.ROLE_CHANGES: "role changes",
     MatrixFigure.OUTAGE: "longest outage",
 }
@@ -79,6 +80,8 @@ class FigureColumn(NamedTuple):
         is_time = self.figure in PERCENTILES or self.figure is MatrixFigure.OUTAGE
         if is_time and math.isfinite(summary.median):
             text += " ms"
+        if self.figure is MatrixFigure.ASKED_TAIL:
+            text += "%"
         if self.is_imprecise(runs):
             text = IMPRECISE_MARK + text
         return text if low == high else f"{text} ({low}-{high})"
@@ -101,6 +104,8 @@ class FigureColumn(NamedTuple):
             return phase.messages.per_operation if phase.messages else None
         if self.figure is MatrixFigure.BUSIEST_NODE_MESSAGES:
             return phase.messages.busiest_per_operation if phase.messages else None
+        if self.figure is MatrixFigure.ASKED_TAIL:
+            return None if phase.asked_tail is None else 100 * phase.asked_tail
         figures = {**phase.operations, ALL_OPERATIONS: phase.total}.get(self.operation)
         return self._measure_operation(figures) if figures else None
 

@@ -122,4 +122,7 @@ def _list_figures(run: MatrixRun) -> Iterator[dict[str, Any]]:
                 if phase.utilization:
                     row["most_utilized_node"] = phase.utilization.node
                     row["utilization"] = phase.utilization.share
+                    row["most_utilized_activity"] = phase.utilization.activity
+                if phase.asked_tail is not None:
+                    row["asked_tail"] = phase.asked_tail
             yield row

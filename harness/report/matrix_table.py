@@ -49,6 +49,7 @@ _PHASE_DESCRIPTIONS = {
 _BASIS_CODES = {NoteCode.UNLIMITED_CAPACITY, NoteCode.CPU_SATURATED}  # Replaced by these notes:
 _BASIS_NOTES = {
     ThroughputBasis.SERVICE_TIMES: "Simulated throughput is a model that rests on `service_times`",
+    ThroughputBasis.BANDWIDTH: "In this simulation, only the bandwidth limits the nodes",
     ThroughputBasis.UNLIMITED_CAPACITY: (
         "Warning: simulated nodes have unlimited capacity without `service_times`, so throughput "
         "reflects only the clients and the latency"
@@ -196,6 +197,9 @@ class MatrixTable:
             texts["sent most"] = list(map(_name_top_senders, phases_by_row))
         if any(phase.utilization for phases in phases_by_row for phase in phases):
             texts["busiest node"] = list(map(format_utilization, phases_by_row))
+        if any(phase.asked_tail for phases in phases_by_row for phase in phases):
+            asked_tail = FigureColumn(MatrixFigure.ASKED_TAIL, self.phase)
+            texts[asked_tail.heading] = self._format_column(asked_tail)
         if any(run.performance.requested_rate for run in self._measured):
             texts["requests/s"] = list(map(self._format_rate, self.rows))
         if self._has_faults:
@@ -268,7 +272,11 @@ class MatrixTable:
         has_warning = any(NoteCode.UNLIMITED_CAPACITY in run.remarks for run in self._measured)
         irrelevant = []
         if not (compares_throughput or has_warning):
-            irrelevant = [ThroughputBasis.SERVICE_TIMES, ThroughputBasis.UNLIMITED_CAPACITY]
+            irrelevant = [
+                ThroughputBasis.SERVICE_TIMES,
+                ThroughputBasis.BANDWIDTH,
+                ThroughputBasis.UNLIMITED_CAPACITY,
+            ]
         for basis, note in _BASIS_NOTES.items():
             runs = [run for run in self._measured if run.performance.basis is basis]
             if runs and basis not in irrelevant:

@@ -16,7 +16,7 @@ from weaklink.harness.analysis.performance import (
 )
 from weaklink.harness.analysis.phases import IMPRECISION_REASON
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.contracts.performance import NodeActivity, RunPhase
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.evidence import MAX_BRIEF_OPERATIONS
 
@@ -25,6 +25,7 @@ BASIS_LABELS = {
     ThroughputBasis.BUSY_CONTROLLER: "live, limited by the controller's CPU",
     ThroughputBasis.BUSY_MACHINE: "live, limited by the machine's CPUs",
     ThroughputBasis.SERVICE_TIMES: "simulated, with the plan's service times",
+    ThroughputBasis.BANDWIDTH: "simulated, with the plan's bandwidth",
     ThroughputBasis.UNLIMITED_CAPACITY: "simulated, with unlimited capacity",
 }
 IMPRECISE_MARK = "~"
@@ -107,7 +108,10 @@ def format_utilization(phases: Iterable[PhaseFigures]) -> str:
     if not measured:
         return "-"
     highest = max(measured, key=lambda utilization: utilization.share)
-    return f"{sanitize_line(highest.node)}, {highest.share:.0%} busy"
+    text = f"{sanitize_line(highest.node)}, {highest.share:.0%} busy"
+    if highest.activity is NodeActivity.PROCESSING:
+        return text
+    return f"{text} {highest.activity}"
 
 
 def describe_long_startup(performance: RunPerformance) -> str:
@@ -139,6 +143,8 @@ def tabulate_performance(performance: RunPerformance) -> PerformanceTable:
             )
         if phase.utilization:
             remark += f"; busiest node: {format_utilization([phase])}"
+        if phase.asked_tail:
+            remark += f"; {_round(100 * phase.asked_tail)}% of the reads asked the tail"
         if not phase.has_precise_throughput:
             remark += f"; ok/s is imprecise, because {IMPRECISION_REASON}"
         rows = [_list_cells(name, figures) for name, figures in phase.operations.items()]

@@ -17,6 +17,7 @@ from weaklink.harness.base.durations import SECOND, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.log import redacting
+from weaklink.harness.client.padding import strip_padding
 from weaklink.harness.contracts.checker import OnlineChecker, ViolationAlarm
 from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, DriverStatus
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -187,6 +188,9 @@ def run_and_record(
             secrets.redact_files(run_dir.iter_node_written_files())
             secrets.redact_file_names(run_dir.path)
 
+    if test.value_size:
+        node_states = strip_padding(driver_result.node_states, test.value_size)
+        driver_result = replace(driver_result, node_states=node_states)
     history = History(recorder.ops, node_states=driver_result.node_states)
     if run_dir:
         save_history(run_dir, test, history)

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.chain_replica import ChainReplica
+from weaklink.systems.craq.chain_replica import ChainReplica, has_large_entry, limit_batch_size
 from weaklink.systems.craq.message import (
     CatchUpReply,
     CatchUpRequest,
@@ -41,6 +41,8 @@ class ReplicaCatchUp:
         self.deferred_sync: LogSyncRequest | None = None
         self.request_id = node.incarnation  # Identifies the current CatchUpRequest.
         self.caught_up_epoch = 0  # The last epoch in which this spare caught up with the tail.
+        # For each node that copies this log, its last request that got large entries.
+        self._large_replies: dict[NodeId, CatchUpRequest] = {}
 
     @property
     def is_caught_up(self) -> bool:
@@ -99,12 +101,11 @@ class ReplicaCatchUp:
         assert node.link is not None
         store = node.store
         common_seq = store.common_prefix_length(request.epoch_ends)
-        node.link.open(common_seq, now)
         successor_last_seq = _log_length(request.epoch_ends)
         reply = LogSyncReply(
             node.epoch, request.incarnation, successor_last_seq, common_seq, store.last_seq
         )
-        return [Send(source, reply), *node.link.send_backlog(store.log)]
+        return [Send(source, reply), *node.link.synchronize(common_seq, store.log, now)]
 
     def on_log_sync_reply(self, source: NodeId, reply: LogSyncReply, now: Nanos) -> list[Effect]:
         """Handle the predecessor's reply to this node's request to compare logs.
@@ -183,6 +184,9 @@ class ReplicaCatchUp:
         If the requester is a spare outside the chain, the tail answers, and sends only committed
         entries. If the requester is joining as the new head, its successor answers, and sends all
         entries. The successor's log cannot grow until the new head accepts updates.
+
+        Requests are repeated while a large batch is on its way. They get an empty reply, which
+        travels behind the batch, and so shows the requester whether the batch was lost.
         """
         node = self.node
         store = self.node.store
@@ -197,9 +201,12 @@ class ReplicaCatchUp:
         else:
             return []
         common_seq = store.common_prefix_length(request.epoch_ends)
-        entries = self._select_entries(
-            store.log[common_seq : min(common_seq + node.limits.catch_up_entries, end_seq)]
-        )
+        batch = store.log[common_seq : min(common_seq + node.limits.catch_up_entries, end_seq)]
+        entries = self._select_entries(limit_batch_size(batch))
+        if self._large_replies.get(source) == request:
+            entries = ()
+        elif has_large_entry(entries):
+            self._large_replies[source] = request
         return [
             Send(
                 source,
@@ -236,7 +243,8 @@ class ReplicaCatchUp:
         store.commit(min(reply.committed_seq, store.last_seq))
         if reply.entries:
             effects += node.persist(reply.entries, now)
-        if effects:
+        is_batch_lost = not reply.entries and reply.common_seq < reply.last_seq
+        if effects or is_batch_lost:
             self.request_id += 1
         if node.position.is_member:
             is_complete = store.last_seq >= reply.last_seq

@@ -16,6 +16,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.client.padding import measure_value
 from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import (
@@ -29,6 +30,8 @@ from weaklink.systems.craq.message import (
     Ack,
     AppendRecord,
     ChainEntry,
+    LossProbe,
+    LossReport,
     Reply,
     Request,
     TxnPhase,
@@ -44,6 +47,29 @@ from weaklink.systems.craq.update_evaluation import (
 from weaklink.systems.craq.versioned_store import KeyVersions, VersionedStore
 
 MIN_REWIND_INTERVAL: Nanos = 20 * MS  # Rate limit for retransmissions after a gap.
+# Entries with this much data are never sent again just because their acknowledgment is late.
+LARGE_ENTRY_BYTES = 100
+MAX_BATCH_BYTES = 64 << 10  # Heartbeats between two nodes wait behind one such message.
+
+
+def measure_entry(entry: ChainEntry) -> int:
+    """Return the approximate size of an entry's written values, in bytes."""
+    return sum(measure_value(write.value) for write in entry.writes)
+
+
+def has_large_entry(entries: Iterable[ChainEntry]) -> bool:
+    """Return whether sending these entries again costs more than asking whether they arrived."""
+    return any(measure_entry(entry) >= LARGE_ENTRY_BYTES for entry in entries)
+
+
+def limit_batch_size(entries: Sequence[ChainEntry]) -> tuple[ChainEntry, ...]:
+    """Return the longest prefix that fits in MAX_BATCH_BYTES, but at least one entry."""
+    size = 0
+    for count, entry in enumerate(entries):
+        size += measure_entry(entry)
+        if count and size > MAX_BATCH_BYTES:
+            return tuple(entries[:count])
+    return tuple(entries)
 
 
 class SuccessorLink:
@@ -55,6 +81,10 @@ class SuccessorLink:
     The successor reports this in a LogSyncRequest or, if only this node restarted, in its next Ack.
     The Ack is sufficient because a successor acknowledges only after comparing logs, so its log is
     a prefix of this node's.
+
+    Small entries are retransmitted whenever they seem to be lost. Large ones may just be waiting
+    for a busy link, which copies would congest further. The node first sends a LossProbe, which
+    travels behind them, and retransmits only if the successor then still lacks one.
     """
 
     resend_timeout: Nanos = 150 * MS  # Retransmit after this time without an Ack.
@@ -67,6 +97,7 @@ class SuccessorLink:
         self.acked_seq = 0  # The successor has all entries up to this one.
         self._last_activity_at = 0  # The time of the last Ack or retransmission.
         self._last_rewind_at = 0
+        self._attempt = 0  # See `LossProbe`.
 
     def open(self, common_seq: int, now: Nanos) -> None:
         """Allow log entries to be sent to the successor, the next node in the chain.
@@ -77,6 +108,19 @@ class SuccessorLink:
         self.next_seq = common_seq + 1
         self.acked_seq = common_seq
         self._last_activity_at = now
+
+    def synchronize(self, common_seq: int, log: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
+        """Open the link as `open` does, and send what the successor lacks after `common_seq`.
+
+        A successor repeats its request until it has the reply, so the link may be open already.
+        """
+        if not self.next_seq:
+            self.open(common_seq, now)
+            return self.send_backlog(log)
+        next_seq = self.next_seq
+        self.open(common_seq, now)
+        self.next_seq = max(self.next_seq, next_seq)
+        return self._recover_from_loss(log)
 
     def send_entry(self, entry: ChainEntry) -> list[Effect]:
         """Return the effect that sends a new log entry to the next node in the chain.
@@ -92,7 +136,9 @@ class SuccessorLink:
         """Send all entries from `next_seq` to the end of the log, in batches."""
         effects: list[Effect] = []
         while 0 < self.next_seq <= len(log):
-            batch = tuple(log[self.next_seq - 1 : self.next_seq - 1 + self.max_batch_entries])
+            batch = limit_batch_size(
+                log[self.next_seq - 1 : self.next_seq - 1 + self.max_batch_entries]
+            )
             effects.append(Send(self.successor, Update(self.epoch, batch)))
             self.next_seq += len(batch)
         return effects
@@ -108,6 +154,22 @@ class SuccessorLink:
         if not ack.has_gap or now - self._last_rewind_at < MIN_REWIND_INTERVAL:
             return []
         self._last_rewind_at = now
+        return self._recover_from_loss(log)
+
+    def on_loss_report(self, report: LossReport, log: Sequence[ChainEntry]) -> list[Effect]:
+        """Retransmit the unacknowledged entries, unless that has happened since the probe."""
+        if report.attempt != self._attempt:
+            return []
+        self._attempt += 1
+        return self._retransmit(log)
+
+    def _recover_from_loss(self, log: Sequence[ChainEntry]) -> list[Effect]:
+        """Retransmit the unacknowledged entries or, if any is large, ask whether they are lost."""
+        if has_large_entry(log[self.acked_seq : self.next_seq - 1]):
+            return [Send(self.successor, LossProbe(self.epoch, self._attempt, self.next_seq - 1))]
+        return self._retransmit(log)
+
+    def _retransmit(self, log: Sequence[ChainEntry]) -> list[Effect]:
         self.next_seq = min(self.next_seq, self.acked_seq + 1)
         return self.send_backlog(log)
 
@@ -132,8 +194,7 @@ class SuccessorLink:
         self._last_activity_at = now
         if self.acked_seq >= len(log):
             return [Send(self.successor, Update(self.epoch, ()))]
-        self.next_seq = self.acked_seq + 1
-        return self.send_backlog(log)
+        return self._recover_from_loss(log)
 
 
 class ChainReplica:
@@ -264,7 +325,7 @@ class ChainReplica:
             if failure:
                 return UpdateOutcome((), *failure)
         version = versions.latest_version + 1
-        return UpdateOutcome((VersionedWrite(key, version, value),), value, version)
+        return UpdateOutcome((VersionedWrite(key, version, value),), None, version)
 
     def latest_version(self, key: Any) -> tuple[int, Any]:
         """Return the key's newest `(version, value)`, even if it is dirty."""
@@ -298,6 +359,19 @@ class ChainReplica:
         if has_gap or not new_entries:
             effects.append(self._make_ack(has_gap=has_gap))
         return effects
+
+    def _on_loss_probe(self, source: NodeId, probe: LossProbe, now: Nanos) -> list[Effect]:
+        """Acknowledge the entries so far, and report it if one before the probe is missing."""
+        if not self.has_compared_logs or source != self.position.predecessor:
+            return []
+        if self.store.last_seq >= probe.sent_seq:
+            return [self._make_ack()]
+        return [self._make_ack(), Send(source, LossReport(self.epoch, probe.attempt))]
+
+    def _on_loss_report(self, source: NodeId, report: LossReport, now: Nanos) -> list[Effect]:
+        if self.link is None or source != self.position.successor:
+            return []
+        return self.link.on_loss_report(report, self.store.log)
 
     def _accept_entries(self, entries: Sequence[ChainEntry]) -> tuple[tuple[ChainEntry, ...], bool]:
         """Append the entries that continue the log, and skip duplicates.

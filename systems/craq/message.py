@@ -104,7 +104,7 @@ class ChainEntry(Struct, frozen=True, gc=False, array_like=True):
         client: The client that sent the request, or "" for an internal entry, which gets no reply.
         id: The client's request ID.
         writes: The writes, at most one per key. They take effect atomically.
-        value: The value for the reply.
+        value: The value for the reply. A client knows what it wrote, so that is not repeated.
         version: The version for the reply.
         error: The reason why the update was rejected, or "". A rejected update has no writes.
         txn_phase: The entry's role in a multi-chain transaction. Only the coordinator's final entry
@@ -142,13 +142,17 @@ class Request(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class Reply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The result of a Request. `error` is "" on success, and `version` is the key's version."""
+    """The result of a Request. `error` is "" on success, and `version` is the key's version.
+
+    `asked_tail` says that a read needed a VersionQuery. It serves only the run's statistics.
+    """
 
     id: int
     epoch: int
     error: str = ""
     value: Any = None
     version: int = 0
+    asked_tail: bool = False
 
 
 class Redirect(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
@@ -219,6 +223,24 @@ class Ack(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     committed_seq: int
     last_seq: int
     has_gap: bool = False
+
+
+class LossProbe(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """A question to the successor: have the entries up to `sent_seq`, which precede it, arrived?
+
+    `attempt` counts the retransmissions that probes have caused in this epoch.
+    """
+
+    epoch: int
+    attempt: int
+    sent_seq: int
+
+
+class LossReport(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The reply to the LossProbe with the same `attempt`, if entries are missing."""
+
+    epoch: int
+    attempt: int
 
 
 class LogSyncRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
@@ -426,6 +448,8 @@ CraqMessage = (
     | CraqAdminReply
     | Update
     | Ack
+    | LossProbe
+    | LossReport
     | LogSyncRequest
     | LogSyncReply
     | VersionQuery

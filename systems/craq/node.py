@@ -68,6 +68,8 @@ from weaklink.systems.craq.message import (
     LeaseRequest,
     LogSyncReply,
     LogSyncRequest,
+    LossProbe,
+    LossReport,
     NotReady,
     PeerHeartbeat,
     Redirect,
@@ -129,6 +131,8 @@ class CraqNode(ChainReplica):
         self._handlers: dict[type, Callable[[NodeId, Any, Nanos], list[Effect]]] = {
             Update: self._on_update,
             Ack: self._on_ack,
+            LossProbe: self._on_loss_probe,
+            LossReport: self._on_loss_report,
             VersionQuery: self.read_path.on_version_query,
             VersionReply: self.read_path.on_version_reply,
             LogSyncRequest: self.catch_up.on_log_sync_request,

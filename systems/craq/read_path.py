@@ -249,8 +249,11 @@ class CraqReadPath:
             return [self._make_reply(request, versions.value, versions.version)]
         return self._query_tail(request)
 
-    def _make_reply(self, request: Request, value: Any, version: int) -> Send:
-        return Send(request.client, Reply(request.id, self.node.epoch, "", value, version))
+    def _make_reply(
+        self, request: Request, value: Any, version: int, *, asked_tail: bool = False
+    ) -> Send:
+        reply = Reply(request.id, self.node.epoch, "", value, version, asked_tail)
+        return Send(request.client, reply)
 
     # -- version queries --
 
@@ -317,14 +320,13 @@ class CraqReadPath:
         store = self.node.store
         versions = store.versions_for(request.key)
         if versions.version >= reply.version:
-            return [self._make_reply(request, versions.value, versions.version)]
+            return [self._make_reply(request, versions.value, versions.version, asked_tail=True)]
         if store.migrated_slots and reply.version not in versions.dirty:
             return [self.migrator.redirect(request)]  # The slot has since migrated.
         if self.staleness:
             self.staleness.record_served(request.key, reply.version)
-        return [
-            self._make_reply(request, self._dirty_value(versions, reply.version), reply.version)
-        ]
+        value = self._dirty_value(versions, reply.version)
+        return [self._make_reply(request, value, reply.version, asked_tail=True)]
 
     def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
         return versions.dirty[version]

@@ -13,7 +13,12 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Options, Period
 from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait, Sleep
 from weaklink.harness.contracts.fault_tolerance import LivenessRule
-from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
+from weaklink.harness.contracts.state_machine import (
+    ASKED_TAIL,
+    ClientStateMachine,
+    NodeStateMachine,
+    ReportState,
+)
 from weaklink.harness.contracts.system import (
     MAX_NODES,
     CarriedOperations,
@@ -366,6 +371,8 @@ class CraqClient:
             message = None if reply is None else reply.message
             silent_node = target if reply is None else None
             if reply is not None and type(message) is Reply:
+                if message.asked_tail and op.f == "read":
+                    yield ReportState(ASKED_TAIL, {})
                 return _make_completion(op, message, target if op.node else reply.source)
             if isinstance(message, Redirect) and self._adopt_layout(message.layout):
                 is_first_attempt = True

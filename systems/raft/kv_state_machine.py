@@ -15,6 +15,7 @@ from typing import Any
 from msgspec import Raw, Struct, convert, msgpack
 from msgspec.structs import asdict
 
+from weaklink.harness.client.padding import measure_value
 from weaklink.systems.raft.message import RaftEntry
 
 # The micro-operations of a transaction.
@@ -96,8 +97,8 @@ class KvStateMachine:
     def estimate_size(self, command: KvCommand) -> int:
         """Return the total length of the strings in a command, as an estimate of its size."""
         if isinstance(command, Txn):
-            return sum(_string_size(value) for _, _, value in command.parts)
-        return sum(map(_string_size, asdict(command).values()))
+            return sum(measure_value(value) for _, _, value in command.parts)
+        return sum(map(measure_value, asdict(command).values()))
 
     def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
         """Apply a Raft log entry's command, unless the request was already applied.
@@ -205,10 +206,6 @@ class KvStateMachine:
         self.values[key] = value
         self._item_hashes[key] = hash_item(key, value)
         self.digest ^= self._item_hashes[key]
-
-
-def _string_size(value: Any) -> int:
-    return len(value) if isinstance(value, str) else 0
 
 
 def _is_list(value: Any) -> bool:

@@ -7,6 +7,7 @@ from typing import Generic
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import Persist, SetTimer
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.limits import LARGE_MESSAGE_BYTES
 from weaklink.systems.raft.message import (
     AppendAccepted,
     AppendEntries,
@@ -216,6 +217,8 @@ class RaftLeader(Generic[CommandT]):
             progress.disk_id = message.disk_id
         if message.round >= progress.acked_round:  # An older reply is no sign of life.
             progress.last_heard_at = now
+        if progress.large_chunk_round is not None and message.round > progress.large_chunk_round:
+            progress.large_chunk_round = None
         if message.round > progress.acked_round:
             progress.acked_round = message.round
             progress.acked_round_start = self._lease.round_start_time(message.round, now)
@@ -250,6 +253,8 @@ class RaftLeader(Generic[CommandT]):
         log = raft.log
         chunks = raft.snapshot_chunks
         chunk_index = min(progress.chunks_installed, len(chunks) - 1)
+        if len(chunks[chunk_index]) > LARGE_MESSAGE_BYTES:
+            progress.large_chunk_round = self._reads.round
         request = InstallSnapshot(
             term=raft.term,
             last_included_index=log.snapshot_index,

@@ -9,6 +9,9 @@ from msgspec import Meta
 from weaklink.harness.base.options import Options
 
 Capacity = Annotated[int, Meta(ge=1)]
+# A follower hears nothing while one message is being transmitted. At 100 Mbit/s, a leader needs
+# 31 ms to send this much to six followers, which is well below the election timeout.
+LARGE_MESSAGE_BYTES = 64 << 10
 
 
 class RaftLimits(Options):
@@ -23,7 +26,7 @@ class RaftLimits(Options):
     """
 
     append_batch: Capacity = 256
-    append_bytes: Capacity = 1_000_000
+    append_bytes: Capacity = LARGE_MESSAGE_BYTES
     append_window: Capacity = 4
     promotion_lag: Annotated[int, Meta(ge=0)] = 64
 

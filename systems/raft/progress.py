@@ -16,6 +16,7 @@ class FollowerProgress:
         "disk_id",
         "has_advanced",
         "inflight",
+        "large_chunk_round",
         "last_heard_at",
         "last_reply",
         "match_index",
@@ -31,6 +32,8 @@ class FollowerProgress:
         self.acked_round = 0
         self.acked_round_start: Nanos = LONG_AGO  # When `acked_round` began.
         self.chunks_installed = 0  # Progress of the snapshot transfer, if any.
+        # The round in which a large snapshot chunk was sent, while it may still be in transit.
+        self.large_chunk_round: int | None = None
         self.has_advanced = False  # Whether the follower has progressed since the last heartbeat.
         self.last_reply = (-1, 0)  # The last (round, step) that `accept_if_newer` accepted.
 
@@ -63,7 +66,10 @@ class FollowerProgress:
         The follower has stalled if it made no progress since the previous heartbeat. Forgetting
         the in-flight appends lets the leader send again. If entries were really lost, the
         follower rejects the next AppendEntries, which causes a retransmission.
+
+        A large snapshot chunk may just be slow, and each copy would delay the next chunk further.
+        It counts as lost only after the follower has answered a later heartbeat.
         """
-        if not self.has_advanced:
+        if not self.has_advanced and self.large_chunk_round is None:
             self.inflight = []
         self.has_advanced = False

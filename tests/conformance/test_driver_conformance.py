@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 
 from tests.support.conformance.driver_conformance import (
+    BANDWIDTH_CHECKS,
+    BANDWIDTH_OPTIONS,
     CONFORMANCE_CHECKS,
     check_pipelined_processes_share_client,
     run_conformance_checks,
@@ -25,6 +27,18 @@ DRIVERS = [
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_driver_passes_conformance_suite(driver: Any, group: str, tmp_path: Path) -> None:
     run_conformance_checks(driver, tmp_path, *CONFORMANCE_CHECKS[group])
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_driver_limits_bandwidth(driver: Any, tmp_path: Path) -> None:
+    run_conformance_checks(driver, tmp_path, *BANDWIDTH_CHECKS, options=BANDWIDTH_OPTIONS)
+
+
+@pytest.mark.parametrize("group", ["links", "nodes"])
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_faults_work_alike_with_limited_bandwidth(driver: Any, group: str, tmp_path: Path) -> None:
+    options = {"bandwidth": "100Mbit"}
+    run_conformance_checks(driver, tmp_path, *CONFORMANCE_CHECKS[group], options=options)
 
 
 @pytest.mark.parametrize("driver", DRIVERS)

@@ -29,7 +29,6 @@ from msgspec.structs import replace
 from weaklink.checker.base.budget import (
     LimitExceeded,
     TimeBudget,
-    format_size,
     memory_limit_reached,
     resume_budget,
     run_within_limits,
@@ -44,6 +43,7 @@ from weaklink.checker.linearizability.dispatch.scheduler import (
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.sizes import format_size
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.contracts.findings import Finding, FindingCode
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import LimitExceeded, format_limit_hint, parse_size
+from weaklink.checker.base.budget import LimitExceeded, format_limit_hint
 from weaklink.checker.base.limited_check import describe_omission
 from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_VALUE
 from weaklink.checker.lookup import (
@@ -31,6 +31,7 @@ from weaklink.harness.base.durations import parse_duration_option
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, combine_exit_codes
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.sizes import parse_size
 from weaklink.harness.cli.layout import (
     format_exit_counts,
     format_rows,

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, has_connection_faults
@@ -83,7 +84,7 @@ async def select_fabric(
     State machines on separate hosts connect directly if the kernels support all link faults of the
     plan, and through proxies otherwise. External programs cannot use proxies. On a single machine,
     they can use TCP relays if they learn their peers' addresses from the plan. Connection faults
-    always need the relays.
+    always need the relays, and a limited bandwidth always needs the proxy.
 
     `hosts` must already be open. `secret` authenticates the run's connections. `failed` receives an
     exception if the network layer breaks during the run.
@@ -117,7 +118,10 @@ async def select_link_fabric(
     is_external = isinstance(config.system, ExternalSystem)
     can_relay = _can_relay(config.system, options)
     backend = options.network_backend
-    if backend == NetworkBackend.AUTO:
+    limits = config.driver_options(BandwidthOptions)
+    if limits.is_limited:
+        backend = NetworkBackend.PROXY
+    elif backend == NetworkBackend.AUTO:
         backend = (
             NetworkBackend.PROXY
             if hosts.kind == "local" and not is_external
@@ -162,7 +166,7 @@ async def select_link_fabric(
                 code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
             )
     assert not is_external, "only state machines connect through proxies"
-    return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed)
+    return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed, limits)
 
 
 def _can_relay(system: System, options: LiveOptions) -> bool:

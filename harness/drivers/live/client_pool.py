@@ -29,6 +29,7 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.state_machine import (
+    ASKED_TAIL,
     CancelTimer,
     ClientStateMachine,
     CompleteOp,
@@ -106,6 +107,7 @@ class LiveClientPool:
         self._idle_admins: list[LiveClient] = []
         # For every admin client so far, the completion of its latest operation.
         self._admin_completions: dict[NodeId, asyncio.Future[Op]] = {}
+        self.tail_queries: list[Nanos] = []  # The time of each ASKED_TAIL report.
         self._capture: CaptureWriter | None = None
         # The history index of each process's pending invocation, if there is a capture.
         self._pending_indices: dict[object, int] = {}
@@ -294,6 +296,8 @@ class LiveClientPool:
                 assert isinstance(effect, ReportState), (
                     f"a client returned an effect that only nodes may use: {effect!r}"
                 )
+                if effect.kind == ASKED_TAIL:
+                    self.tail_queries.append(self._clock.now())
         if outputs:
             self._report_outputs(client, outputs, step)
 

@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import DropLinks, HealLinks, ShapeLinks
 from weaklink.harness.history.node_state import NodeId, NodeState
@@ -137,12 +138,14 @@ class OpenLinks(Struct, frozen=True, tag=True):
         links: `(source, target, port)` for each link. Port 0 selects a free port.
         address: The address to listen on.
         secret: Authenticates the run's connections.
+        limits: The bandwidths that these links share.
     """
 
     links: list[tuple[NodeId, NodeId, int]]
     seed: str
     address: str
     secret: bytes
+    limits: BandwidthOptions
 
 
 class LinksOpened(Struct, frozen=True, tag=True):

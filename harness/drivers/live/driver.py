@@ -168,6 +168,7 @@ class LiveRun:
                 notes=await cluster.collect_notes(),
                 gaps=(*cluster.find_gaps(), *adapter_tasks.find_gaps()),
                 clock_span=clock_span,
+                tail_queries=environment.clients.tail_queries,
             )
             await cluster.dump_hung_nodes(cluster.node_failures)
             return result

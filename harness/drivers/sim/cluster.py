@@ -17,6 +17,7 @@ from weaklink.harness.contracts.state_machine import (
     ClientStateMachine,
     CompactWal,
     Effect,
+    Message,
     NodeStateMachine,
     Persist,
     PersistSnapshot,
@@ -25,6 +26,7 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.drivers.sim.message_costs import NodeServiceTimes
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
+from weaklink.harness.injection.bandwidth import BandwidthScheduler
 from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults
 
 DiskWrite = Persist | PersistSnapshot | CompactWal
@@ -198,10 +200,20 @@ class SimLink:
 
 
 class SimNetwork(LinkFaults):
-    """A network with a base latency, uniform jitter and injectable link faults."""
+    """A network with a base latency, uniform jitter and injectable link faults.
 
-    def __init__(self, rng: Random, latency: Nanos, jitter: Nanos) -> None:
-        super().__init__()
+    `bandwidth` holds the messages that are being transmitted, or is None if that takes no time.
+    """
+
+    def __init__(
+        self,
+        rng: Random,
+        latency: Nanos,
+        jitter: Nanos,
+        bandwidth: BandwidthScheduler[tuple[SimLink, Message]] | None = None,
+    ) -> None:
+        super().__init__(has_limited_bandwidth=bandwidth is not None)
+        self.bandwidth = bandwidth
         self.latency = latency
         self.jitter = jitter
         self.random = rng.random

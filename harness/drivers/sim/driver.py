@@ -40,9 +40,14 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     RunAdminOp,
 )
-from weaklink.harness.contracts.performance import BusyTimeCounters, MessageCounters
+from weaklink.harness.contracts.performance import (
+    BusyTimeCounters,
+    MessageCounters,
+    NodeActivity,
+    NodeResource,
+)
 from weaklink.harness.contracts.state_machine import find_diverged_nodes
-from weaklink.harness.contracts.system import NullInvariantChecker, StateMachineSystem
+from weaklink.harness.contracts.system import NullInvariantChecker, StateMachineSystem, all_node_ids
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
 from weaklink.harness.drivers.sim.cluster import SimNetwork
 from weaklink.harness.drivers.sim.fault_target import SimCluster
@@ -61,6 +66,7 @@ from weaklink.harness.injection.actions import (
     choose_admin_node,
     skip_reason,
 )
+from weaklink.harness.injection.bandwidth import BandwidthScheduler
 from weaklink.harness.injection.chain_guard import make_data_guard
 from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
 
@@ -135,8 +141,11 @@ class SimRun:
         self._stop_reason: str | None = None
         self._wake_id = 0  # Only the latest WakeCommand takes effect.
         self._streams = streams = RandomStreams(config.seed)
+        bandwidth: BandwidthScheduler[Any] | None = None
+        if options.is_limited:
+            bandwidth = BandwidthScheduler(options, all_node_ids(config.system))
         network = SimNetwork(
-            streams.create("network", is_busy=True), options.latency, options.jitter
+            streams.create("network", is_busy=True), options.latency, options.jitter, bandwidth
         )
         create_simulator = create_simulator or StateMachineSimulator
         self._sim = sim = create_simulator(
@@ -170,18 +179,26 @@ class SimRun:
             node for node in self.cluster.nodes.values() if node.name not in config.system.managers
         ]
         self._message_counters = MessageCounters([node.name for node in self._replicas])
-        self._services = {
-            name: node.service for name, node in self.cluster.nodes.items() if node.service
-        }
-        self._busy_times = BusyTimeCounters(list(self._services)) if self._services else None
+        resources = self._list_limited_resources()
+        self._busy_times = BusyTimeCounters(resources) if resources else None
+
+    def _list_limited_resources(self) -> list[NodeResource]:
+        resources = []
+        for name, node in self.cluster.nodes.items():
+            if node.service:
+                resources.append((name, NodeActivity.PROCESSING))
+            if self._options.bandwidth:
+                resources += [(name, NodeActivity.SENDING), (name, NodeActivity.RECEIVING)]
+        return resources
 
     def _create_liveness_monitor(self) -> LivenessMonitor | None:
         """Return a monitor, unless the run is outside the conditions of the system's rule."""
         config = self._config
         assert isinstance(config.system, StateMachineSystem)
         rule = config.system.liveness()
-        # With service times, the clients can overload a healthy system.
-        if rule is None or config.service_times or config.may_destroy_data:
+        # The clients can overload a healthy system that has a limited capacity.
+        can_be_overloaded = config.service_times or self._options.is_limited
+        if rule is None or can_be_overloaded or config.may_destroy_data:
             return None
         inspector = ClusterInspector(self.cluster, self._sim.network, self._options.fsync)
         if inspector.find_longest_delay() > rule.max_delay:
@@ -190,7 +207,7 @@ class SimRun:
             rule,
             inspector,
             tuple(self.cluster.nodes),
-            watches_operations=config.wrap_client is None,
+            watches_operations=not config.has_composite_ops,
         )
 
     def time(self) -> Nanos:
@@ -245,6 +262,7 @@ class SimRun:
             liveness=self._liveness.get_result() if self._liveness else None,
             message_counters=self._message_counters,
             busy_times=self._busy_times,
+            tail_queries=[time - self._options.warmup for time in cluster.tail_queries],
         )
 
     def call_periodically(self, interval: Nanos, callback: Callable[[], None]) -> None:
@@ -405,7 +423,17 @@ class SimRun:
         by_replica = [node.sent_count for node in self._replicas]
         self._message_counters.record(now, self._sim.message_count, by_replica)
         if self._busy_times:
-            self._busy_times.record(now, [service.busy_time for service in self._services.values()])
+            self._busy_times.record(
+                now, list(map(self._measure_busy_time, self._busy_times.resources))
+            )
+
+    def _measure_busy_time(self, resource: NodeResource) -> Nanos:
+        name, activity = resource
+        service = self.cluster.nodes[name].service
+        if service and activity is NodeActivity.PROCESSING:
+            return service.busy_time
+        assert self._sim.network.bandwidth is not None
+        return self._sim.network.bandwidth.measure_busy_time(resource, self._sim.now)
 
     def _report_observation(self, op: Op) -> None:
         self._commands.extend(self._interpreter.on_observation(op, self.time()))

@@ -24,7 +24,7 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     has_clock_faults,
 )
-from weaklink.harness.contracts.state_machine import NodeStateMachine, ReportState
+from weaklink.harness.contracts.state_machine import ASKED_TAIL, NodeStateMachine, ReportState
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
 from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
 from weaklink.harness.drivers.sim.message_costs import build_node_service_times
@@ -64,6 +64,7 @@ class SimCluster:
         }
         # The state machine that each node started last, unless its disk has been wiped since.
         self.latest_machines: dict[NodeId, NodeStateMachine] = {}
+        self.tail_queries: list[Nanos] = []  # The simulator's time at each ASKED_TAIL report.
         sim.endpoints.update(self.nodes)
         sim.on_report = self._on_state_report
         sim.on_disk_full = self._on_disk_full
@@ -163,6 +164,7 @@ class SimCluster:
         else:
             details = evidence = node.disk.lose_unsynced(self._crash_rng, torn=torn)
         node.stop()
+        self._sim.abort_transmissions(node)
         self.roles.clear(name)
         self._journal.record(
             name, "kill" if torn is None else "crash", {"unsent": unsent, **details}
@@ -250,6 +252,8 @@ class SimCluster:
     def _on_state_report(self, source: SimEndpoint, report: ReportState) -> None:
         """Handle a node's report of its role, state or membership, and write it to its log."""
         if not source.is_node:
+            if report.kind == ASKED_TAIL:
+                self.tail_queries.append(self._sim.now)
             return
         if report.kind == "role":
             self.roles.on_role_report(source.name, report.data)
@@ -264,6 +268,7 @@ class SimCluster:
         """Stop a node that cannot write. Its earlier writes survive."""
         node.disk.sync()
         node.stop()
+        self._sim.abort_transmissions(node)
         node.exited = True
         self.roles.clear(node.name)
         self._journal.record(node.name, "ends: no space left on its disk", {})

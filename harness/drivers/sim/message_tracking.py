@@ -73,15 +73,25 @@ class TrackingSimulator(StateMachineSimulator):
     def _send(self, endpoint: SimEndpoint, to: NodeId, message: Message) -> None:
         record = self._queues.outgoing[endpoint.name].popleft()
         record.sent = self._observer.time()
-        last_seq = self.seq
         super()._send(endpoint, to, _TrackedMessage(record, message))
         link = endpoint.links.get(to)
         if link is None:
             self._drop_at_sender(record, f"{to} was disconnected")
             return
         link.rules.is_healthy = False  # The link may be new.
+
+    def _propagate(self, link: SimLink, message: _TrackedMessage) -> None:
+        last_seq = self.seq
+        super()._propagate(link, message)
         if self.seq == last_seq:
-            self._drop_at_sender(record, "partition" if link.rules.drop_faults else "packet loss")
+            reason = "partition" if link.rules.drop_faults else "packet loss"
+            self._drop_at_sender(message.record, reason)
+
+    def _measure(self, message: _TrackedMessage) -> int:
+        return super()._measure(message.message)
+
+    def _lose_unsent(self, message: _TrackedMessage, reason: str) -> None:
+        self._drop_at_sender(message.record, reason)
 
     def schedule(
         self,

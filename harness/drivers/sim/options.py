@@ -7,13 +7,14 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from weaklink.harness.base.durations import MS, US
-from weaklink.harness.base.options import Duration, Options
+from weaklink.harness.base.options import Duration
+from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.contracts.driver import ClockDrift
 
 ResumeOrder = Literal["arrival", "messages-first", "timers-first"]
 
 
-class SimOptions(Options):
+class SimOptions(BandwidthOptions):
     """Options of the `sim` driver.
 
     Attributes:

@@ -19,6 +19,8 @@ from itertools import chain
 from random import Random
 from typing import Any
 
+from msgspec import msgpack
+
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
@@ -71,6 +73,7 @@ class StateMachineSimulator:
 
     __slots__ = (
         "_hash",
+        "_transmission_due",
         "bound_deliver",
         "disk_rng",
         "endpoints",
@@ -120,6 +123,7 @@ class StateMachineSimulator:
         self.message_count = 0
         self.trace: list[int] = []
         self._hash = blake2b(digest_size=8)
+        self._transmission_due: Nanos | None = None  # The time of `_update_transmissions`.
 
     # The queue
 
@@ -441,8 +445,50 @@ class StateMachineSimulator:
             link = endpoint.links[to] = self.network.connect(endpoint, target)
         self.message_count += 1
         endpoint.sent_count += 1
+        bandwidth = self.network.bandwidth
+        if bandwidth is None or link.rules.drop_faults:
+            self._propagate(link, message)
+        elif link.target.state_machine is None:
+            self._lose_unsent(message, f"{to} was down")
+        else:
+            bandwidth.send(endpoint.name, to, self._measure(message), (link, message), self.now)
+            self._update_transmissions_at(self.now)  # Once for all messages of this moment.
+
+    def _propagate(self, link: SimLink, message: Message) -> None:
+        """Schedule the arrival of a message that has left its sender, unless a fault drops it."""
         for arrival in self.network.arrival_times(link, self.now):
             self.schedule(arrival, self.bound_deliver, link, message)
+
+    def _measure(self, message: Message) -> int:
+        """Return the size of a message, in bytes."""
+        return len(msgpack.encode(message))
+
+    def _lose_unsent(self, message: Message, reason: str) -> None:
+        """Note that a message will not be transmitted. Only a replay records this."""
+
+    def _update_transmissions_at(self, due: Nanos | None) -> None:
+        """Schedule `_update_transmissions` in place of any earlier such event. None cancels it."""
+        if due is not None and due != self._transmission_due:
+            self.schedule(due, self._update_transmissions, due)
+        self._transmission_due = due
+
+    def _update_transmissions(self, due: Nanos, _b: None) -> None:
+        """Send the transmitted messages on their way, unless this event has been superseded."""
+        if due != self._transmission_due:
+            return
+        assert self.network.bandwidth is not None
+        self._transmission_due = None
+        for link, message in self.network.bandwidth.pop_transmitted(self.now):
+            self._propagate(link, message)
+        self._update_transmissions_at(self.network.bandwidth.find_next_completion())
+
+    def abort_transmissions(self, node: SimNode) -> None:
+        """Drop the messages from and to a stopped node that are not yet completely transmitted."""
+        if self.network.bandwidth is None:
+            return
+        for _, message in self.network.bandwidth.disconnect(node.name, self.now):
+            self._lose_unsent(message, f"{node.name} stopped before it was transmitted")
+        self._update_transmissions_at(self.now)
 
     def _set_timer(self, endpoint: SimEndpoint, name: str, delay: Nanos) -> None:
         """Set or reset the timer `name` of a node or client, measuring `delay` on its own clock."""

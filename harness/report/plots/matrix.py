@@ -45,6 +45,7 @@ _AXIS_LABELS = {
     MatrixFigure.OUTAGE: "duration (ms)",
     MatrixFigure.MESSAGES: "messages sent per operation",
     MatrixFigure.BUSIEST_NODE_MESSAGES: "messages sent per operation",
+    MatrixFigure.ASKED_TAIL: "share of the reads (%)",
     MatrixFigure.ROLE_CHANGES: "changes per run",
 }
 _NOT_PASSED = "did not pass"

@@ -7,6 +7,7 @@ from functools import partial
 
 from weaklink import systems
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.client.padding import pad_values
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -41,6 +42,9 @@ class RunAssembler:
         """Collect what the driver needs to run the plan."""
         plan = self._plan
         system = built.system
+        wrap_client = built.workload.wrap_client
+        if built.workload.value_size:
+            wrap_client = partial(pad_values, built.workload.value_size)
         return DriverConfig(
             spec=built.spec,
             system=system,
@@ -62,7 +66,8 @@ class RunAssembler:
             trigger_filters=[
                 trigger for fault in built.faults for trigger in fault.trigger_filters
             ],
-            wrap_client=built.workload.wrap_client,
+            wrap_client=wrap_client,
+            has_composite_ops=built.workload.wrap_client is not None,
             recovery_time=plan.final_read_delay,
             may_destroy_data=built.may_destroy_data,
         )

@@ -56,6 +56,7 @@ class RunnableTest(Struct, frozen=True):
         exports: See `Workload.exports`.
         health_check: Aborts the run if its operations never succeed.
         workload_rate: See `Workload.rate`.
+        value_size: See `Workload.value_size`.
         packages: The exact versions of the servers and libraries that the plan asked for.
     """
 
@@ -70,6 +71,7 @@ class RunnableTest(Struct, frozen=True):
     health_check: OperationHealthCheck | None = None
     workload_rate: float = 0
     packages: tuple[InstalledPackage, ...] = ()
+    value_size: int = 0
 
     @property
     def capabilities(self) -> DriverCapabilities:
@@ -162,6 +164,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         if generator_builder.has_baseline
         else assembler.build_health_check(built, checkers),
         workload_rate=built.workload.rate,
+        value_size=built.workload.value_size,
         packages=packages.list_versions(),
     )
 

@@ -16,6 +16,7 @@ from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
@@ -104,11 +105,12 @@ class CheckerBuilder:
         plan = self._plan
         workload = self._built.workload
         is_composed = workload.wrap_client is not None and not workload.native_operations
+        # The clients can overload a healthy system that has a limited capacity.
+        can_be_overloaded = bool(plan.service_times) or limits_bandwidth(plan)
         return AvailabilityChecker(
             recovery_time=self._recovery_time,
             allow_late_recovery=plan.recovery_time is None,
-            # With service times, the clients can overload a healthy system.
-            requests_may_wait=bool(plan.service_times) or is_composed,
+            requests_may_wait=can_be_overloaded or is_composed,
             clients_retry=plan.system.name in STATE_MACHINE_SYSTEMS,
         )
 

@@ -20,10 +20,11 @@ from weaklink.harness.base.options import (
     Options,
     convert_options,
 )
+from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.contracts.driver import select_driver, select_options
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.contracts.system import StateMachineSystem, System, all_node_ids
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import Plan
@@ -74,6 +75,11 @@ def get_max_events(plan: Plan, system: System) -> int:
     return select_options(SimOptions, plan.driver_options).max_events if is_applicable else 0
 
 
+def limits_bandwidth(plan: Plan) -> bool:
+    """Return whether a valid plan limits the bandwidth of its nodes or links."""
+    return select_options(BandwidthOptions, plan.driver_options).is_limited
+
+
 def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionError]:
     """Yield the errors in a plan's `driver_options`, whichever driver they belong to."""
     providers = _load_providers(plan)
@@ -91,6 +97,7 @@ def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionEr
         return
     for provider in providers:
         yield from provider.check_options(plan, system)
+    yield from _check_bandwidth(plan, system, live)
     has_remote_programs = isinstance(system, ExternalSystem) and not isinstance(plan.hosts, str)
     if live.network_backend is NetworkBackend.PROXY and not system.capabilities.supports_relays:
         message = f"{system.name!r} cannot use proxies: use `nft`, or omit this option"
@@ -102,6 +109,23 @@ def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionEr
     if live.network_backend is NetworkBackend.NFT and shares_address:
         message = "a packet filter cannot tell nodes on one address apart: set `hosts: namespaces`"
         yield _unsupported_option_error("network_backend", message)
+
+
+def _check_bandwidth(plan: Plan, system: System, live: LiveOptions) -> Iterator[OptionError]:
+    """Yield an error if the plan limits a network that is neither simulated nor in one proxy."""
+    limits = select_options(BandwidthOptions, plan.driver_options)
+    if not limits.is_limited:
+        return
+    key = "bandwidth" if limits.bandwidth else "link_bandwidth"
+    if not isinstance(system, StateMachineSystem):
+        message = "only state machines, such as `raft` and `craq`, can have a limited bandwidth"
+        yield _unsupported_option_error(key, message)
+    elif not isinstance(plan.hosts, str):
+        message = "SSH hosts have the bandwidth of their real network: omit this option or `hosts`"
+        yield _unsupported_option_error(key, message)
+    elif live.network_backend is NetworkBackend.NFT:
+        message = "only the proxy can limit the bandwidth: omit `network_backend`"
+        yield _unsupported_option_error(key, message)
 
 
 def _unsupported_option_error(key: str, message: str) -> OptionError:

@@ -11,7 +11,7 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, options_type
 from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_import_path
+from weaklink.harness.contracts.system import StateMachineSystem, System, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.plan.schema import Plan
 
@@ -28,6 +28,9 @@ def find_support_error(plan: Plan, workload: Workload | None, system: System) ->
     if plan.has_opaque_operations:
         return None
     if workload is not None:
+        if workload.value_size and not isinstance(system, StateMachineSystem):
+            message = "only state machines, such as `raft` and `craq`, support this option"
+            return OptionError(("workload", "value_size"), message, OptionCode.UNSUPPORTED)
         if _can_run(system, workload):
             return None
         return _make_unsupported_error(plan, workload, system)

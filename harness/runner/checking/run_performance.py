@@ -14,6 +14,7 @@ from weaklink.harness.analysis.phases import split_into_phases
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.report.extensions import get_report_extension
+from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.driving import FinishedRun
 
 SATURATED_CPU_SHARE = 0.85
@@ -26,12 +27,15 @@ def measure_run(run: FinishedRun) -> RunPerformance:
         return RunPerformance()
     rate = plan.resolve_rate(run.test.workload_rate)
     is_paced = plan.ops is None and rate != UNLIMITED_RATE
+    config = run.test.driver_config
+    reads_from_chain = bool(config.system.capabilities.chains) and not config.has_composite_ops
     return measure_performance(
         split_into_phases(run.history, plan.time_limit, plan.listed_op_count),
         find_basis(plan, run.driver_result.metrics),
         rate if is_paced else None,
         run.driver_result.message_counters,
         run.driver_result.busy_times,
+        run.driver_result.tail_queries if reads_from_chain else None,
     )
 
 
@@ -39,6 +43,8 @@ def find_basis(plan: Plan, metrics: Mapping[str, Any]) -> ThroughputBasis:
     """Return what the throughput of a run rests on, given its driver's metrics."""
     if plan.service_times:
         return ThroughputBasis.SERVICE_TIMES
+    if plan.driver.deterministic and limits_bandwidth(plan):
+        return ThroughputBasis.BANDWIDTH
     if plan.driver.deterministic:
         return ThroughputBasis.UNLIMITED_CAPACITY
     if metrics.get("controller_cpu", 0) >= SATURATED_CPU_SHARE:

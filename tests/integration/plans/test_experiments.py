@@ -1,6 +1,7 @@
 """The plans in plans/experiments give the figures that the protocols predict.
 
 The claims in bench/papers check `slow-replica`, `slow-node`, `shard-scaling` and `read-write-mix`.
+test_bandwidth.py checks `leader-bandwidth` and `tail-queries`.
 """
 
 from __future__ import annotations

@@ -166,7 +166,11 @@ class ManualChain:
         self.deliver(name, Request(client, id, epoch, f, key, value))
 
     def log_values(self, name: str) -> list[Any]:
-        return [entry.value for entry in self.nodes[name].store.log]
+        """Return the value in each entry's reply or, if it has none, the value that it writes."""
+        return [
+            entry.writes[0].value if entry.writes and entry.value is None else entry.value
+            for entry in self.nodes[name].store.log
+        ]
 
     def clean_value(self, name: str, key: Any = "k") -> Any:
         """Return the committed value of `key` on a node."""
@@ -175,7 +179,7 @@ class ManualChain:
 
 def make_chain_entry(seq: int, client: str, value: Any) -> ChainEntry:
     """Return a client's first write to "k" in epoch 1, with `seq` as the key's version."""
-    return ChainEntry(seq, 1, client, 1, (VersionedWrite("k", seq, value),), value, seq)
+    return ChainEntry(seq, 1, client, 1, (VersionedWrite("k", seq, value),), None, seq)
 
 
 class TwoManualChains(ManualChain):

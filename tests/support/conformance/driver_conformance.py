@@ -880,6 +880,59 @@ def check_final_states_and_logs_are_saved(has_log: bool = True) -> ScenarioCorou
         assert "leader" in text and "41" in text, text
 
 
+# Limited bandwidth. These checks need BANDWIDTH_OPTIONS. They assert only lower bounds and orders,
+# or repeat a measurement, so a slow machine cannot fail them.
+
+BANDWIDTH_OPTIONS = {"bandwidth": "1600kbit", "link_bandwidth": "1200kbit"}
+PAYLOAD = "x" * 15_000  # It takes 100 ms on one link, and 75 ms of a node's bandwidth.
+
+
+def time_puts(*nodes: str) -> ScenarioCoroutine:
+    """Send PAYLOAD to each of `nodes` at once, from separate clients. Return the time for all."""
+    yield GetNewOps()
+    completions = yield [RunOp("hasty", PAYLOAD, node) for node in nodes]
+    ops = yield GetNewOps()
+    if any(op.type != OK for op in completions):
+        return OP_TIMEOUT
+    return ops[-1].time - ops[0].time
+
+
+def check_size_takes_time_in_each_direction() -> ScenarioCoroutine:
+    """Check that a request and its response each take their size divided by the link's rate."""
+    elapsed = yield from poll_until(lambda time: time < 130 * MS, partial(time_puts, "n1"))
+    assert elapsed >= 100 * MS, elapsed
+    yield RunOp("echo", PAYLOAD, "n1")
+    invocation, completion = yield GetNewOps()
+    assert completion.time - invocation.time >= 200 * MS, (invocation.time, completion.time)
+
+
+def check_connections_share_only_their_own_node() -> ScenarioCoroutine:
+    """Check that three clients share one node's bandwidth, but not that of three nodes."""
+    assert (yield from time_puts("n1", "n1", "n1")) >= 225 * MS
+    yield from poll_until(lambda time: time < 150 * MS, partial(time_puts, "n1", "n2", "n3"))
+
+
+def check_small_message_stays_behind_a_large_one() -> ScenarioCoroutine:
+    """Check that a connection keeps its order, whatever the sizes of its messages."""
+    yield RunOp("tell", ("n2", [PAYLOAD, 1]), "n1")
+    get_received = partial(expect_ok, "heard", node="n2")
+    assert (yield from poll_until(lambda heard: len(heard) == 2, get_received)) == [PAYLOAD, 1]
+
+
+def check_limit_outlasts_a_link_fault() -> ScenarioCoroutine:
+    """Check that a link has its limit again after a fault on it has been healed."""
+    yield from inject(DropLinks("a", ((CLIENTS, "n1"),)))
+    yield from inject(HealLinks("a"))
+    assert (yield from time_puts("n1")) >= 100 * MS
+
+
+BANDWIDTH_CHECKS = (
+    check_size_takes_time_in_each_direction,
+    check_connections_share_only_their_own_node,
+    check_small_message_stays_behind_a_large_one,
+    check_limit_outlasts_a_link_fault,
+)
+
 CONFORMANCE_CHECKS: Mapping[str, tuple[ConformanceCheck, ...]] = {
     "links": (
         check_link_delivers_in_order,

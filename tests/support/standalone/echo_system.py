@@ -81,7 +81,7 @@ class EchoReply(Struct, frozen=True, tag=True):
 class EchoNumber(Struct, frozen=True, tag=True):
     """A one-way message between nodes."""
 
-    number: int
+    number: int | str  # A string makes the message large.
 
 
 class EchoPing(Struct, frozen=True, tag=True):

@@ -179,6 +179,19 @@ def split_frames(data: bytes) -> list[bytes]:
     return frames
 
 
+def read_frame_name(frame: bytes) -> bytes:
+    """Return the name in a frame's header; see `FrameCodec`."""
+    start = LENGTH_BYTES + 1  # After one byte with the name's length.
+    return frame[start : start + frame[LENGTH_BYTES]]
+
+
+def measure_frame_message(frame: bytes) -> int:
+    """Return the size in bytes of the message in a frame, without what the frame adds."""
+    body = memoryview(frame)[LENGTH_BYTES + 1 + frame[LENGTH_BYTES] :]
+    message, _ = msgspec.msgpack.decode(body, type=tuple[msgspec.Raw, int])
+    return len(message)
+
+
 class FrameCodec:
     """Encodes and decodes the frames of one system's messages.
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     DirectedLink,
@@ -67,18 +68,23 @@ class ProxyHandle:
         self._monitor_task = asyncio.create_task(self._monitor_exit(self._process))
 
     async def open_links(
-        self, link_ports: list[tuple[NodeId, NodeId, int]], seed: str, secret: bytes
+        self,
+        link_ports: list[tuple[NodeId, NodeId, int]],
+        seed: str,
+        secret: bytes,
+        limits: BandwidthOptions,
     ) -> dict[DirectedLink, SocketAddress]:
         """Make the proxy listen on a port for each `(source, target, port)` link.
 
         `seed` seeds the proxy's random packet loss and delays. `secret` authenticates connections.
+        `limits` are the bandwidths of the nodes and links.
 
         Returns:
             For each link, the proxy address to which its source must connect.
         """
         self.links = [(source, target) for source, target, _ in link_ports]
         response = await self._request(
-            control_channel.OpenLinks(link_ports, seed, self.host.address, secret)
+            control_channel.OpenLinks(link_ports, seed, self.host.address, secret, limits)
         )
         assert isinstance(response, control_channel.LinksOpened)
         addresses = [(self.host.address, port) for port in response.ports]
@@ -142,7 +148,7 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
 
     `base_port` is the first port to use, or 0 for free ports. `seed` seeds random packet loss and
     delays, and `secret` authenticates connections. `failed` receives an exception if a proxy exits
-    unexpectedly.
+    unexpectedly. A limited bandwidth in `limits` requires that one proxy carries all links.
     """
 
     kind = "proxy"
@@ -155,7 +161,9 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
         seed: str,
         secret: bytes,
         failed: asyncio.Future[None],
+        limits: BandwidthOptions,
     ) -> None:
+        self._limits = limits
         self._names = tuple(names)
         self._hosts = hosts
         self._base_port = base_port
@@ -193,7 +201,9 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
         base = self._base_port
         ports = {link: base + i if base else 0 for i, link in enumerate(self._links)}
         link_ports = [(source, target, ports[source, target]) for source, target in proxy.links]
-        self._addresses |= await proxy.open_links(link_ports, self._seed, self._secret)
+        self._addresses |= await proxy.open_links(
+            link_ports, self._seed, self._secret, self._limits
+        )
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
         """Return the ports on which a node must listen for peers and for clients.

@@ -1,7 +1,8 @@
 """The proxy process, which carries the directed links of a cluster.
 
 Each link between two nodes has a port. So does each node's link to the clients, which carries both
-directions. The proxy forwards, drops, delays, duplicates and reorders whole frames.
+directions. The proxy forwards, drops, delays, duplicates and reorders whole frames, and
+holds them for as long as a limited bandwidth needs to transmit them.
 
 It is started as `python -m weaklink.harness.drivers.live.network.proxy_main NAME FD`, where FD is
 its end of the control pipe.
@@ -25,17 +26,19 @@ from weaklink.harness.contracts.nemesis import CLIENTS, HealLinks
 from weaklink.harness.drivers.live import child_runtime, control_channel
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
 from weaklink.harness.drivers.live.network.connections import (
-    LENGTH_BYTES,
     MAX_BUFFER_BYTES,
     RECONNECT_DELAY_S,
     AuthenticatingListener,
     SocketAddress,
     connect_authenticated,
+    measure_frame_message,
+    read_frame_name,
     scan_frames,
     split_frames,
 )
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.bandwidth import BandwidthScheduler
 from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults
 
 BASE_OPEN_FILES = 16
@@ -157,6 +160,7 @@ class ProxyServer:
         self._links: dict[tuple[NodeId, NodeId], ProxyLink] = {}
         self._upstreams: dict[NodeId, ProxyUpstream] = {}
         self._link_faults = LinkFaults()
+        self._limiter: BandwidthLimiter | None = None
         self._rejected_connections = 0
         self._requests: asyncio.Queue[control_channel.ToProxy] = asyncio.Queue()
         self.channel = control_channel.ControlChannel(
@@ -195,11 +199,14 @@ class ProxyServer:
             ensure_open_file_limit(len(request.links) * OPEN_FILES_PER_LINK + BASE_OPEN_FILES)
         except InfrastructureError as error:
             return control_channel.ProcessFailed(error.info)
+        if request.limits.is_limited:
+            nodes = {target for _, target, _ in request.links}
+            self._limiter = BandwidthLimiter(BandwidthScheduler(request.limits, nodes), loop)
         for source, target, _ in request.links:
             directions = [(source, target), *([(target, source)] if source == CLIENTS else [])]
             for direction in directions:
                 self._links[direction] = ProxyLink(
-                    *direction, self._link_faults.rules_for(*direction), rng, loop
+                    *direction, self._link_faults.rules_for(*direction), rng, loop, self._limiter
                 )
         ports = []
         for source, target, port in request.links:
@@ -239,6 +246,8 @@ class ProxyServer:
         upstream = self._upstreams.pop(node, None)
         if upstream is not None:
             upstream.close()
+            if self._limiter is not None:
+                self._limiter.disconnect(node)
 
     def _update_fault(self, request: control_channel.UpdateLinkFault) -> dict[str, int]:
         """Apply a link fault and return {}, or heal one and return its message counts by effect."""
@@ -268,16 +277,61 @@ def main() -> None:
     child_runtime.run_child_process(create_server, int(sys.argv[2]))
 
 
+class BandwidthLimiter:
+    """Runs a `BandwidthScheduler` in real time. A timer that fires late wastes no bandwidth."""
+
+    def __init__(
+        self, scheduler: BandwidthScheduler[tuple[ProxyLink, bytes]], loop: AbstractEventLoop
+    ) -> None:
+        self._scheduler = scheduler
+        self._loop = loop
+        self._clock = MonotonicClock()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def send(self, link: ProxyLink, frame: bytes) -> None:
+        """Pass a frame back to its link once it has been transmitted."""
+        name = read_frame_name(frame).decode()  # Each client has a connection of its own.
+        source = name if link.source == CLIENTS else link.source
+        target = name if link.target == CLIENTS else link.target
+        size = measure_frame_message(frame)
+        self._scheduler.send(source, target, size, (link, frame), self._clock.now())
+        self._release_transmitted()
+
+    def disconnect(self, node: NodeId) -> None:
+        """Drop the unfinished frames from and to a node that is down."""
+        for link, _ in self._scheduler.disconnect(node, self._clock.now()):
+            link.unreachable += 1
+        self._release_transmitted()
+
+    def _release_transmitted(self) -> None:
+        """Pass on the frames that have been transmitted, and set a timer for the next one."""
+        for link, frame in self._scheduler.pop_transmitted(self._clock.now()):
+            link.propagate(frame, 1)
+        if self._timer is not None:
+            self._timer.cancel()
+        due = self._scheduler.find_next_completion()
+        if due is not None:
+            delay_s = (due - self._clock.now()) / 1e9
+            self._timer = self._loop.call_later(delay_s, self._release_transmitted)
+
+
 class ProxyLink:
     """One directed link, to which the faults in `rules` are applied.
 
     `sink` is the transport to the link's target. While there is none or its buffer is full, frames
-    are dropped, as if the target machine were down.
+    are dropped, as if the target machine were down. `limiter` is None for unlimited bandwidth.
     """
 
     def __init__(
-        self, source: NodeId, target: NodeId, rules: LinkRules, rng: Random, loop: AbstractEventLoop
+        self,
+        source: NodeId,
+        target: NodeId,
+        rules: LinkRules,
+        rng: Random,
+        loop: AbstractEventLoop,
+        limiter: BandwidthLimiter | None,
     ) -> None:
+        self._limiter = limiter
         self.source = source
         self.target = target
         self.sink: Any = None
@@ -294,7 +348,17 @@ class ProxyLink:
         self._timer: Any = None
 
     def receive_frames(self, data: bytes, count: int) -> None:
-        """Forward, drop or queue `data`, which holds `count` complete frames from the source."""
+        """Handle `data`, which holds `count` complete frames from the source."""
+        if self._limiter is None or self._rules.drop_faults:
+            self.propagate(data, count)
+        elif self.sink is None:
+            self.unreachable += count
+        else:
+            for frame in split_frames(data):
+                self._limiter.send(self, frame)
+
+    def propagate(self, data: bytes, count: int) -> None:
+        """Forward, drop or delay `count` frames that have been transmitted."""
         if self._rules.drop_faults:
             self._rules.count_dropped(count)
         elif self._rules.shaping_faults or self._queue:
@@ -322,8 +386,7 @@ class ProxyLink:
             return
         if not may_reorder:
             # Without `reorder`, preserve FIFO order as TCP does, separately for each client.
-            name_start = LENGTH_BYTES + 1  # After one byte with the name's length.
-            name = frame[name_start : name_start + frame[LENGTH_BYTES]]
+            name = read_frame_name(frame)
             self._last_arrival[name] = arrival = max(arrival, self._last_arrival.get(name, 0))
         for delay in copy_delays:
             self._sequence += 1

@@ -40,7 +40,7 @@ def test_log_gap_placeholder_has_no_effect_and_sends_no_reply() -> None:
     tail = _install_buggy_node(chain, "n3")
     chain.deliver("n3", Update(1, (make_chain_entry(2, "c2", "b"),)), "n2")
     assert [entry.error for entry in tail.store.log] == [GAP_MARKER, ""]
-    assert chain.client_replies == [("c2", Reply(1, 1, "", "b", 2))]
+    assert chain.client_replies == [("c2", Reply(1, 1, "", None, 2))]
     assert chain.in_flight == [("n3", "n2", Ack(1, 2, 2))]
 
 

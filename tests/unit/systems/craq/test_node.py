@@ -54,7 +54,7 @@ def test_write_passes_every_node_and_the_tail_replies() -> None:
     chain.write("a")
     assert chain.client_replies == []
     chain.deliver_all()
-    assert chain.client_replies == [("c1", Reply(1, 1, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 1, "", None, 1))]
     assert [chain.clean_value(n) for n in chain.names] == ["a", "a", "a"]
 
 
@@ -116,7 +116,7 @@ def test_lost_update_is_retransmitted_after_timeout() -> None:
     chain.now += 200 * MS
     chain.tick()
     chain.deliver_all()
-    assert chain.client_replies == [("c1", Reply(1, 1, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 1, "", None, 1))]
 
 
 def test_lost_ack_is_recovered_after_timeout() -> None:
@@ -142,7 +142,7 @@ def test_duplicate_request_gets_the_original_reply() -> None:
     chain.deliver_all()
     chain.client_replies.clear()
     chain.write("a", client="c1")
-    assert chain.client_replies == [("c1", Reply(1, 1, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 1, "", None, 1))]
     assert chain.log_values("n1") == ["a", "b"]
 
 
@@ -173,7 +173,7 @@ def test_new_head_deduplicates_requests_applied_by_old_head() -> None:
     chain.client_replies.clear()
     chain.grant_config(ChainConfig(2, ("n2", "n3")), "n2", "n3")
     chain.send_request("write", "a", node="n2")
-    assert chain.client_replies == [("c1", Reply(1, 2, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 2, "", None, 1))]
 
 
 def test_new_head_continues_version_numbering() -> None:
@@ -183,7 +183,7 @@ def test_new_head_continues_version_numbering() -> None:
     chain.grant_config(ChainConfig(2, ("n2", "n3")), "n2", "n3")
     chain.send_request("write", "b", node="n2", client="c2")
     chain.deliver_all()
-    assert chain.client_replies[-1] == ("c2", Reply(1, 2, "", "b", 2))
+    assert chain.client_replies[-1] == ("c2", Reply(1, 2, "", None, 2))
 
 
 # Compare-and-set
@@ -195,7 +195,7 @@ def test_cas_replaces_the_value_it_compared() -> None:
     chain.deliver_all()
     chain.send_request("cas", ("a", "b"), client="c2")
     chain.deliver_all()
-    assert chain.client_replies[-1] == ("c2", Reply(1, 1, "", "b", 2))
+    assert chain.client_replies[-1] == ("c2", Reply(1, 1, "", None, 2))
 
 
 def test_mismatched_cas_fails_and_reports_observed_value() -> None:
@@ -291,7 +291,10 @@ def test_uncommitted_transaction_is_invisible_in_all_its_keys() -> None:
     for key, client in (("x", "c2"), ("y", "c3")):
         chain.send_request("read", node="n2", key=key, client=client)
     chain.deliver_all(lambda source, to, message: isinstance(message, VersionQuery | VersionReply))
-    assert chain.client_replies == [("c2", Reply(1, 1)), ("c3", Reply(1, 1))]
+    assert chain.client_replies == [
+        ("c2", Reply(1, 1, asked_tail=True)),
+        ("c3", Reply(1, 1, asked_tail=True)),
+    ]
 
 
 def test_read_only_transaction_is_ordered_in_the_log() -> None:
@@ -344,7 +347,7 @@ def test_read_never_returns_uncommitted_version() -> None:
     chain.send_request("read", node="n1", client="c3")
     assert chain.in_flight[-1] == ("n1", "n3", VersionQuery(1, "c3", 1, "k"))
     chain.deliver_all(lambda source, to, message: isinstance(message, VersionQuery | VersionReply))
-    assert chain.client_replies == [("c3", Reply(1, 1, "", "a", 1))]
+    assert chain.client_replies == [("c3", Reply(1, 1, "", "a", 1, asked_tail=True))]
 
 
 def test_version_reply_for_earlier_read_does_not_complete_later_read() -> None:
@@ -368,7 +371,7 @@ def test_read_returns_version_that_only_the_tail_knows_is_committed() -> None:
     chain.send_request("read", node="n1", client="c3")
     chain.deliver_all(lambda source, to, message: isinstance(message, VersionQuery | VersionReply))
     assert chain["n1"].store.committed_seq == 0
-    assert chain.client_replies == [("c3", Reply(1, 1, "", "a", 1))]
+    assert chain.client_replies == [("c3", Reply(1, 1, "", "a", 1, asked_tail=True))]
 
 
 def test_read_returns_version_that_became_clean_during_query() -> None:
@@ -378,7 +381,7 @@ def test_read_returns_version_that_became_clean_during_query() -> None:
     chain.deliver_all(lambda source, to, message: isinstance(message, VersionQuery))
     chain.deliver_all(lambda source, to, message: not isinstance(message, VersionReply))
     chain.deliver_all()
-    assert ("c3", Reply(1, 1, "", "a", 1)) in chain.client_replies
+    assert ("c3", Reply(1, 1, "", "a", 1, asked_tail=True)) in chain.client_replies
 
 
 def test_plain_chain_forwards_reads_to_the_tail() -> None:
@@ -416,7 +419,7 @@ def test_tail_without_a_lease_commits_nothing_until_it_has_one_again() -> None:
     chain.deliver_all()
     assert (chain.client_replies, chain["n3"].store.committed_seq) == ([], 0)
     chain.grant_config(ChainConfig(1, chain.names))
-    assert chain.client_replies == [("c1", Reply(1, 1, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 1, "", None, 1))]
 
 
 def test_lease_starts_when_it_was_requested() -> None:
@@ -500,7 +503,7 @@ def test_promoted_tail_commits_its_log_and_sends_pending_replies() -> None:
     chain.drop_all()
     chain.grant_config(ChainConfig(2, ("n1", "n2")), "n1", "n2")
     chain.deliver_all()
-    assert chain.client_replies == [("c1", Reply(1, 2, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 2, "", None, 1))]
     assert chain.clean_value("n1") == "a"
 
 
@@ -606,7 +609,7 @@ def test_spare_rejects_reads_and_forwards_writes() -> None:
     chain.send_request("read", node="n3", id=1)
     chain.send_request("write", "a", node="n3", id=2)
     chain.deliver_all()
-    assert chain.client_replies == [("c1", NotReady(1, 2)), ("c1", Reply(2, 2, "", "a", 1))]
+    assert chain.client_replies == [("c1", NotReady(1, 2)), ("c1", Reply(2, 2, "", None, 1))]
 
 
 def test_joining_tail_serves_nothing_before_the_old_tail_has_stopped_committing() -> None:
@@ -617,7 +620,7 @@ def test_joining_tail_serves_nothing_before_the_old_tail_has_stopped_committing(
     chain.client_replies.clear()
     chain.write("a", client="c1")  # n1 and n2 are still in epoch 2, so n2 commits.
     chain.deliver_all()
-    assert chain.client_replies == [("c1", Reply(1, 2, "", "a", 1))]
+    assert chain.client_replies == [("c1", Reply(1, 2, "", None, 1))]
     chain.send_request("read", node="n3", client="c2")
     chain.deliver("n3", VersionQuery(3, "c3", 1, "k"), "n1")
     assert chain.client_replies[1:] == [("c2", NotReady(1, 3))]

@@ -152,7 +152,7 @@ def test_eventual_reads_are_monotonic_when_node_rejoins_with_new_log() -> None:
     assert chain["n1"].is_synced and chain["n1"].store.committed_seq == MAX_CATCH_UP_ENTRIES
     assert read(chain, "n1") is None
     chain.deliver_all()
-    assert chain.client_replies[0][1] == replace(newest, epoch=3)
+    assert chain.client_replies[0][1] == replace(newest, epoch=3, asked_tail=True)
 
 
 def test_node_that_never_had_a_lease_rejects_bounded_read() -> None:
@@ -198,7 +198,7 @@ def test_node_never_serves_version_older_than_one_the_tail_reported() -> None:
     chain.drop_all()  # n2 receives no acknowledgment, so it is two versions behind.
     assert read(chain) is None
     chain.deliver_all()
-    assert chain.client_replies == [("r", Reply(1, 1, "", "c", 3))]
+    assert chain.client_replies == [("r", Reply(1, 1, "", "c", 3, asked_tail=True))]
     chain.deliver("n2", Ack(1, 2, 3), "n3")  # Now n2 is one version behind.
     chain.drop_all()
     assert read(chain) is None

@@ -112,7 +112,7 @@ def test_target_serves_moved_keys_after_layout_change() -> None:
     assert chains.client_replies == [("c2", Reply(1, 2, "", "a", 1))] * 2
     chains.send_request("write", "b", node="n3", client="c2", id=2, key=KEY_A)
     chains.deliver_all()
-    assert chains.client_replies[-1] == ("c2", Reply(2, 2, "", "b", 2))
+    assert chains.client_replies[-1] == ("c2", Reply(2, 2, "", None, 2))
 
 
 @pytest.mark.parametrize("name", ["n1", "n2"])
@@ -148,7 +148,7 @@ def test_replica_with_pending_handover_queries_tail_even_for_clean_key() -> None
     assert chains.client_replies == []
     chains.deliver_all(lambda source, to, message: not isinstance(message, Update))
     # The tail has not committed the handover yet.
-    assert chains.client_replies == [("c2", Reply(1, 1, "", "a", 1))]
+    assert chains.client_replies == [("c2", Reply(1, 1, "", "a", 1, asked_tail=True))]
     chains.send_request("read", node="n1", client="c2", id=2, key=KEY_A)
     chains.deliver_all()
     assert chains.client_replies[-1] == ("c2", NotReady(2, 1))
@@ -181,7 +181,7 @@ def test_target_deduplicates_request_applied_at_source() -> None:
     chains.client_replies.clear()
     chains.send_request("write", "a", node="n3", client="c1", key=KEY_A)
     chains.deliver_all()
-    assert chains.client_replies == [("c1", Reply(1, 2, "", "a", 1))]
+    assert chains.client_replies == [("c1", Reply(1, 2, "", None, 1))]
     assert chains.clean_value("n4", KEY_A) == "b"
 
 

@@ -92,7 +92,10 @@ def test_read_of_a_prepared_key_waits_until_the_end(node_id: str) -> None:
     chains.deliver_within_chains()
     assert len(chains.client_replies) == 1
     chains.deliver_all()
-    assert chains.client_replies[1] == ("r", Reply(1, chains["n3"].epoch, "", [2], 1))
+    assert chains.client_replies[1] == (
+        "r",
+        Reply(1, chains["n3"].epoch, "", [2], 1, node_id == "n3"),
+    )
 
 
 @pytest.mark.parametrize("node_id", ["n1", "n2"])
@@ -104,7 +107,7 @@ def test_read_at_coordinator_waits_for_the_decision(node_id: str) -> None:
     chains.deliver_within_chains()
     assert chains.client_replies == []
     chains.deliver_all()
-    assert ("r", Reply(1, chains["n1"].epoch, "", [1], 1)) in chains.client_replies
+    assert ("r", Reply(1, chains["n1"].epoch, "", [1], 1, node_id == "n1")) in chains.client_replies
 
 
 def test_read_of_read_locked_key_does_not_wait() -> None:

@@ -502,7 +502,7 @@ def test_leader_sends_read_index_only_after_heartbeat_round() -> None:
 
 def test_large_entries_are_sent_in_messages_of_bounded_size() -> None:
     raft = make_node(*[1] * 7)
-    raft.estimate_size = lambda command: 400_000
+    raft.estimate_size = lambda command: 25_000
     win_election(raft)
     response = AppendRejected(2, 7, 1, 1)
     sizes = []

@@ -77,6 +77,36 @@ def test_node_that_missed_compacted_entries_catches_up_by_snapshot() -> None:
     assert len(state_digests(net)) == 1
 
 
+def cluster_with_large_snapshot() -> tuple[RaftTestCluster, str]:
+    """Return what `cluster_with_lagging_node` does, with 100 KB in the snapshot's first chunk."""
+    net, lagging = cluster_with_lagging_node()
+    assert net.leader is not None
+    net.send(net.leader, KvWrite("c9", 1, Put("y", "x" * 100_000)), "c9")
+    net.write(40)
+    return net, lagging
+
+
+def test_large_chunk_is_not_sent_again_while_it_is_in_transit() -> None:
+    net, lagging = cluster_with_large_snapshot()
+    net.extra_delay = 100 * MS  # The reply takes three heartbeats.
+    net.start(lagging)
+    assert net.run(3 * SECOND, lambda: is_caught_up(net, lagging))
+    assert net.delivered_counts[InstallSnapshot] <= 1 + 3  # The second chunk is small.
+
+
+def test_large_chunk_is_sent_again_if_it_was_lost() -> None:
+    net, lagging = cluster_with_large_snapshot()
+    net.extra_delay = 10 * MS
+    net.start(lagging)
+    assert net.leader is not None
+    progress = net.up[net.leader].raft._leader_state.progress[lagging]
+    assert net.run(SECOND, lambda: progress.large_chunk_round is not None)
+    net.kill(lagging)
+    net.run(100 * MS)
+    net.start(lagging)
+    assert net.run(2 * SECOND, lambda: is_caught_up(net, lagging))
+
+
 @pytest.mark.slow
 def test_snapshot_transfer_survives_loss_duplication_and_reordering(
     seeds: Seeds,
