@@ -52,6 +52,7 @@ class ReportedRun(Struct, frozen=True):
         performance: The latency and throughput.
         recording_hint: How to get the messages that the page lacks, if that is possible.
         cell: The value of each dimension, if the run was part of a matrix.
+        accepted_reason: Why the user has accepted the run's failure, or "".
     """
 
     directory: Path
@@ -71,6 +72,7 @@ class ReportedRun(Struct, frozen=True):
     performance: RunPerformance = RunPerformance()
     recording_hint: RecordingHint | None = None
     cell: Mapping[str, str] = {}
+    accepted_reason: str = ""
 
     @property
     def ranked_results(self) -> dict[str, CheckResult]:

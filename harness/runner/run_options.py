@@ -63,7 +63,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         findings_only: Whether each check ends as soon as its findings, which determine the
             signature, are final. Other consistency levels and partial linearizations are omitted.
         known_failures: Signatures of failures that were already reported. Such a run gets no
-            report, and may be discarded if its seed reproduces it.
+            report, and may be discarded if it is accepted or its seed reproduces it.
         accepted_failures: The user's reason for each signature that does not fail a search.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
             report whether the failure reproduced.

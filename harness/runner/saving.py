@@ -20,6 +20,7 @@ from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.runner.checking.accepted_failures import list_violation_signatures
 from weaklink.harness.runner.driving import FinishedRun, save_history
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.reproduction.recording_hint import find_recording_hint
@@ -123,6 +124,9 @@ class RunSaver:
         return result.exit_code in self._options.retention.passing_exit_codes
 
     def _is_known(self, result: RunResult) -> bool:
+        if result.accepted_reason:
+            signatures = list_violation_signatures(self._plan, result.results)
+            return signatures.issubset(self._options.known_failures)
         return result.signature in self._options.known_failures
 
     def _is_kept_for_logs(self, result: RunResult) -> bool:
@@ -137,8 +141,10 @@ class RunSaver:
         retention = self._options.retention
         if not retention.depends_on_result:
             return retention is Retention.NONE
-        is_reproducible_duplicate = self._is_known(result) and self._plan.driver.deterministic
-        return self._has_passed(result) or is_reproducible_duplicate
+        if self._has_passed(result):
+            return True
+        is_dispensable = self._plan.driver.deterministic or bool(result.accepted_reason)
+        return is_dispensable and self._is_known(result)
 
     def _needs_report(self, result: RunResult) -> bool:
         if self._options.retention is Retention.ALL:
@@ -223,6 +229,7 @@ def _render_report(
             packages=outcome.packages,
             performance=outcome.evidence.performance,
             cell=outcome.cell,
+            accepted_reason=outcome.accepted_reason,
             recording_hint=find_recording_hint(run_dir, run.plan, run.test.driver.kind),
         )
         plot_command = "" if plot else format_report_command(run_dir)

@@ -30,6 +30,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.checking.accepted_failures import (
     list_all_signatures,
     list_new_signatures,
+    list_violation_signatures,
 )
 from weaklink.harness.runner.executors.execution import (
     ExecutorConfig,
@@ -195,6 +196,7 @@ class Campaign(Generic[R]):
         self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
         self._accepted_runs: dict[str, list[RunResult]] = {}  # Keyed by signature.
+        self._saved_accepted: dict[AcceptanceScope | None, set[str]] = {}  # Holds signatures.
         self._entries_by_scope: dict[AcceptanceScope, PlanFileTally] = {}  # They count no runs.
         self._failed_plan_files: set[Path] = set()
         for plan in source.plans:  # Report an invalid file before the first run.
@@ -416,7 +418,7 @@ class Campaign(Generic[R]):
     def _list_known_signatures(self, plan: Plan, scope: AcceptanceScope | None) -> set[str]:
         """Return the failures that need no further example from a plan."""
         accepted = self._load_accepted_failures(scope)
-        known = self._failures.keys() | (self._accepted_runs.keys() & accepted.keys())
+        known = (self._failures.keys() - accepted.keys()) | self._saved_accepted.get(scope, set())
         if plan.driver == DriverMode.SIM:  # A deterministic example replaces a live one.
             known -= {
                 name for name, stats in self._stats.failures.items() if not stats.is_simulated
@@ -500,6 +502,8 @@ class Campaign(Generic[R]):
 
         if outcome.accepted_reason:
             self._accepted_runs.setdefault(outcome.signature, []).append(outcome)
+            saved = self._saved_accepted.setdefault(task.scope, set())
+            saved.update(list_violation_signatures(task.plan, outcome.results))
         elif outcome.signature in self._failures:
             self._failures[outcome.signature].runs.append(outcome)
         elif is_failure:

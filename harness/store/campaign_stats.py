@@ -103,7 +103,8 @@ class FailureStats(Struct, omit_defaults=True):
     `describe_configuration`). `first` and `last` are the start times of the first and last run. The
     other fields describe the best example. Its directory is relative to the results directory, or
     "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence,
-    or the search has given `REVIEW_REASON`.
+    or the search has given `REVIEW_REASON`. `plans` counts all runs by the name of their plan, and
+    `accepted_plans` only the accepted ones.
     """
 
     runs: RunCount
@@ -117,6 +118,8 @@ class FailureStats(Struct, omit_defaults=True):
     remedy: str = ""
     accepted_reason: str = ""
     is_simulated: bool = False
+    plans: dict[str, RunCount] = {}
+    accepted_plans: dict[str, RunCount] = {}
 
     @property
     def is_for_review(self) -> bool:
@@ -227,6 +230,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
                 remedy=run.remedy,
                 accepted_reason=run.accepted_reason,
                 is_simulated=is_simulated(run),
+                plans={run.plan: 1},
+                accepted_plans={run.plan: 1} if run.accepted_reason else {},
             )
             self._add_failure_stats(signature, stats)
 
@@ -481,6 +486,8 @@ def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> Failur
         best,
         runs=preferred.runs + other.runs,
         configurations=_add_counts(preferred.configurations, other.configurations),
+        plans=_add_counts(preferred.plans, other.plans),
+        accepted_plans=_add_counts(preferred.accepted_plans, other.accepted_plans),
         first=min(preferred.first, other.first),
         last=max(preferred.last, other.last),
         accepted_reason=preferred.accepted_reason if other.accepted_reason else "",

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
+
+from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
@@ -13,13 +15,17 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.file_ownership import FAILURE_DATABASE, check_replaceable
-from weaklink.harness.store.matrix_record import delete_search_matrices
+from weaklink.harness.store.matrix_record import delete_search_matrices, load_matrices
 from weaklink.harness.store.run_directory import (
+    FAILURE_REPORT_FILE,
+    RESULTS_FILE,
+    SHRUNK_PLAN_FILE,
     delete_run_directory,
     exclusive_lock,
     safe_read_json,
     write_json,
 )
+from weaklink.harness.store.run_result import CheckOutcome, failure_signatures
 from weaklink.harness.store.triage import (
     FAILURES_FILE,
     RETENTION_PERIOD,
@@ -28,6 +34,10 @@ from weaklink.harness.store.triage import (
 )
 
 RUN_RETENTION = timedelta(days=7)  # After this, a campaign's runs are deleted unless still needed.
+
+
+class _SavedOutcomes(Struct):
+    results: dict[str, CheckOutcome]
 
 
 def load_failures(results_dir: Path) -> dict[str, FailureRecord]:
@@ -83,8 +93,9 @@ def save_issue_link(results_dir: Path, signature: str, url: str) -> None:
 def prune_old_results(results_dir: Path, now: datetime) -> None:
     """Delete old results of campaigns (`fuzz` and `chaos`) from the results directory.
 
-    A campaign's runs are deleted after RUN_RETENTION. A run is kept if a known failure still needs
-    it: as the representative run, for its saved plan, or in its reproduction command.
+    A campaign's runs are deleted after RUN_RETENTION, and an accepted run as soon as a newer one
+    shows the same findings. A run is kept if a known failure still needs it: as the representative
+    run, for its saved plan, or in its reproduction command.
 
     Failure records and statistics are deleted after RETENTION_PERIOD. Runs from other commands are
     never deleted.
@@ -92,11 +103,8 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
     try:
         ensure_inside(results_dir, results_dir / campaign_stats.TALLIES_DIRECTORY)
         delete_search_matrices(results_dir, now - RUN_RETENTION)
-        all_stats = campaign_stats.load_tallies(results_dir)
-        expired = {
-            path: entry for path, entry in all_stats.items() if now - entry.ended > RUN_RETENTION
-        }
-        if not expired:
+        tallies = campaign_stats.load_tallies(results_dir)
+        if not any(_may_have_old_runs(tally, now) for tally in tallies.values()):
             return
         with exclusive_lock(results_dir):
             records = load_failures(results_dir)
@@ -104,32 +112,73 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
                 if now - (campaign_stats.parse_datetime(failure.last) or now) > RETENTION_PERIOD:
                     del records[signature]
             write_json(results_dir / FAILURES_FILE, records)
-            _delete_expired_campaigns(results_dir, expired, records, now)
+            _delete_old_runs(results_dir, tallies, records.values(), now)
     except (OSError, UserError) as error:
         log_warning(f"old results cannot be deleted: {error}")
 
 
-def _delete_expired_campaigns(
+def _may_have_old_runs(tally: campaign_stats.RunTally, now: datetime) -> bool:
+    has_accepted_runs = any(stats.accepted_plans for stats in tally.failures.values())
+    return has_accepted_runs or now - tally.ended > RUN_RETENTION
+
+
+def _delete_old_runs(
     results_dir: Path,
-    expired: dict[Path, campaign_stats.RunTally],
-    records: dict[str, FailureRecord],
+    tallies: dict[Path, campaign_stats.RunTally],
+    records: Iterable[FailureRecord],
     now: datetime,
 ) -> None:
-    """Delete the runs and tally files of `expired` campaigns that no known failure needs."""
+    """Delete the campaigns' old runs and tally files that no known failure needs."""
     triage = load_triage(results_dir)
     needed = {group.run_dir for group in triage.groups}
     needed |= {
-        (results_dir / example.plan).parent
-        for entry in records.values()
-        for example in entry.examples
+        (results_dir / example.plan).parent for entry in records for example in entry.examples
     }
     commands = " ".join(group.reproduce for group in triage.groups)
     existing = {run.directory for run in triage.runs}  # Paths in a tally are untrusted.
+    copies = _find_accepted_copies(results_dir, triage.runs)
 
-    for path, stats in expired.items():
-        run_dirs = {results_dir / run_dir for run_dir in existing.intersection(stats.directories)}
+    for path, tally in tallies.items():
+        run_dirs = {results_dir / run_dir for run_dir in existing.intersection(tally.directories)}
         needed |= {run_dir for run_dir in run_dirs if run_dir.name in commands}
-        for run_dir in run_dirs - needed:
+        old_run_dirs = run_dirs if now - tally.ended > RUN_RETENTION else run_dirs & copies
+        for run_dir in old_run_dirs - needed:
             delete_run_directory(run_dir)
-        if now - stats.ended > RETENTION_PERIOD and not run_dirs & needed:
+        if now - tally.ended > RETENTION_PERIOD and not run_dirs & needed:
             path.unlink()
+
+
+def _find_accepted_copies(
+    results_dir: Path, runs: Sequence[campaign_stats.SavedRunSummary]
+) -> set[Path]:
+    """Return each accepted run whose findings are all in newer reports of its plan and driver.
+
+    `runs` start with the oldest. A run that the user has shrunk, or to which the page of a matrix
+    links, is not a copy.
+    """
+    in_matrices = {
+        run.directory for matrix in load_matrices(results_dir).values() for run in matrix.runs
+    }
+    copies = set()
+    reported: set[tuple[object, ...]] = set()
+    for run in reversed(runs):
+        if not run.accepted_reason:
+            continue
+        run_dir = results_dir / run.directory
+        subject = (run.plan, run.driver, run.signature, frozenset(run.cell.items()))
+        findings = {(subject, signature) for signature in _load_signatures(run_dir)}
+        is_in_use = run.directory in in_matrices or (run_dir / SHRUNK_PLAN_FILE).exists()
+        if findings and findings <= reported and not is_in_use:
+            copies.add(run_dir)
+        elif (run_dir / FAILURE_REPORT_FILE).exists():
+            reported |= findings
+    return copies
+
+
+def _load_signatures(run_dir: Path) -> list[str]:
+    """Return the signatures of all of a run's unexpected findings, or [] if they are unreadable."""
+    signatures: list[str] = []
+    with suppress(UserError):
+        for name, outcome in safe_read_json(run_dir / RESULTS_FILE, _SavedOutcomes).results.items():
+            signatures += map(str, failure_signatures({name: outcome}))
+    return signatures

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -93,7 +94,11 @@ class FailureRecord(Struct):
 
 
 class SessionSummary(Struct, frozen=True):
-    """The number of runs in a session, by result, gap and plan. `errored` runs have no verdict."""
+    """The number of runs in a session, by result, gap and plan.
+
+    `errored` runs have no verdict. `tolerated` counts those of the failed runs that do not fail a
+    search, by one of TOLERATED_STATES and then by plan.
+    """
 
     start_time: datetime
     end_time: datetime
@@ -105,6 +110,7 @@ class SessionSummary(Struct, frozen=True):
     gaps: Mapping[str, int] = {}
     plan_exit_codes: Mapping[str, Mapping[int, int]] = {}
     session_id: str = ""
+    tolerated: Mapping[str, Mapping[str, int]] = {}
 
 
 class SessionStatus(Struct, frozen=True):
@@ -508,4 +514,15 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
         tally.gaps,
         tally.plan_exit_codes,
         tally.session_id,
+        _count_tolerated_runs(tally),
     )
+
+
+def _count_tolerated_runs(tally: RunTally) -> dict[str, Counter[str]]:
+    counts = {state: Counter[str]() for state in TOLERATED_STATES}
+    for stats in tally.failures.values():
+        if stats.exit_code == EXIT_FAILED:
+            state = FOR_REVIEW if stats.is_for_review else ACCEPTED
+            # A sweep gives its reason only at its end, for all runs of the failure.
+            counts[state].update(stats.plans if stats.accepted_reason else stats.accepted_plans)
+    return counts

@@ -45,6 +45,12 @@ def list_all_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> set
     return signatures
 
 
+def list_violation_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> set[str]:
+    """Return the signatures of all findings of a run's failed checks, accepted or not."""
+    failed = {name: check for name, check in outcomes.items() if check.exit_code == EXIT_FAILED}
+    return list_all_signatures(plan, failed)
+
+
 def mark_accepted_checks(
     plan: Plan, outcomes: Mapping[str, CheckOutcome], reasons: Mapping[str, str]
 ) -> dict[str, CheckOutcome]:

@@ -243,6 +243,7 @@ def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
         ),
         performance=rechecked.performance,
         cell=convert(saved_results.get("cell", {}), dict[str, str]),
+        accepted_reason=str(saved_results.get("accepted_reason", "")),
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
         recording_hint=find_recording_hint(

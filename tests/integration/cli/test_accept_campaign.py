@@ -18,6 +18,7 @@ import weaklink
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.events import RunFinished
@@ -167,6 +168,78 @@ def test_signatures_are_selected_from_all_shards_of_the_last_campaign(
 
 def run_night() -> CampaignResult:
     return weaklink.chaos("a.yaml", max_time="3s", seed=0, jobs=1)
+
+
+def list_accepted_runs() -> list[str]:
+    runs = load_triage(Path("results")).runs
+    return [run.directory for run in runs if run.accepted_reason]
+
+
+@pytest.fixture
+def reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write a stand-in for each run's failure report."""
+
+    def write_report(run: ReportedRun, **_: Any) -> list[Any]:
+        (run.directory / "failure.md").touch()
+        return []
+
+    monkeypatch.setattr("weaklink.harness.report.write_report", write_report)
+
+
+@pytest.mark.usefixtures("reports")
+def test_only_the_newest_run_of_an_accepted_failure_is_kept() -> None:
+    fail_and_accept()
+    (original,) = Path("results/a").glob("2*")
+    for _ in range(3):
+        ((run,),) = weaklink.chaos("a.yaml", max_time="1ms", seed=0, jobs=1).accepted.values()
+        assert run.directory
+        assert sorted(Path("results/a").glob("2*")) == [original, run.directory]
+    (group,) = load_triage(Path("results")).groups
+    assert (group.runs, group.run_dir) == (4, run.directory)
+
+
+@pytest.mark.usefixtures("reports")
+def test_accepted_run_is_kept_while_no_newer_one_shows_all_its_findings(
+    checks: dict[str, CheckResult],
+) -> None:
+    checks["data"] = make_violation("old", "rare")
+    fail_and_accept()
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+    (with_rare,) = list_accepted_runs()
+
+    checks["data"] = make_violation("old")
+    for _ in range(2):
+        assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+    assert list_accepted_runs()[:-1] == [with_rare]
+
+    checks["data"] = make_violation("old", "rare")
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+    assert len(list_accepted_runs()) == 1
+
+
+@pytest.mark.usefixtures("reports")
+def test_each_plan_keeps_a_run_of_its_accepted_failure() -> None:
+    fail_and_accept()
+    shutil.copy(ACCEPTED_FILE, "b.accepted.yaml")
+    for _ in range(2):
+        assert weaklink.chaos(".", max_time="2s", seed=0, jobs=1).passed
+    assert [Path(run).parent.name for run in list_accepted_runs()] == ["a", "b"]
+
+
+def test_accepted_run_is_not_replaced_by_one_without_a_report() -> None:
+    fail_and_accept()
+    for _ in range(2):
+        assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+    assert len(list_accepted_runs()) == 2
+
+
+@pytest.mark.live
+def test_repeated_live_failure_is_saved_once_if_it_is_accepted() -> None:
+    Path("a.yaml").write_text(PLAN.replace("2s", "300ms").replace("20", "200") + "driver: live\n")
+    fail_and_accept()
+    (runs,) = weaklink.chaos("a.yaml", max_time="1s", seed=0, jobs=1).accepted.values()
+    assert len(runs) > 1
+    assert len(list_accepted_runs()) == 1
 
 
 def test_failure_that_returns_after_its_acceptance_became_obsolete_fails(
