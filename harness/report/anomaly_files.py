@@ -1,16 +1,22 @@
-"""Write the plots of a run's anomalies into its anomalies/ directory."""
+"""Write the plots of a run's failures into its anomalies/ directory, the most telling one first.
+
+Only the first plot also gets a PNG. By that, `find_first_plot` finds it for the terminal, the
+failure report and the index.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
-from weaklink.harness.report.plots import anomaly as picture
+from weaklink.harness.report.plots import anomaly as picture, replicas
 from weaklink.harness.report.plots.swimlanes import index_calls, list_observations
 from weaklink.harness.report.verdict_text import format_anomaly_title
 from weaklink.harness.report.warnings import RenderErrorLog
@@ -18,6 +24,19 @@ from weaklink.harness.report.warnings import RenderErrorLog
 ANOMALIES_DIR = "anomalies"
 OUTPUT_SUFFIXES = (".svg", ".png", ".html")
 MAX_PLOTS = 12
+ELEMENTS_PLOT = "replica-elements"
+STATES_PLOT = "replica-states"
+
+_MISSING_ELEMENT_CODES = (FindingCode.ELEMENT_LOST, FindingCode.ELEMENT_MISSING_ON_NODE)
+_RESERVED_STEMS = ("index", ELEMENTS_PLOT, STATES_PLOT)
+
+
+class _PlannedPlot(NamedTuple):
+    """A plot that is yet to be drawn. `draw` takes its path, and the keyword `png`."""
+
+    title: str
+    stem: str
+    draw: Callable[..., None]
 
 
 def write_anomaly_plots(
@@ -29,74 +48,76 @@ def write_anomaly_plots(
 ) -> list[tuple[str, Path]]:
     """Replace the plots in anomalies/, and return the title and path of each new one.
 
-    The files are anomalies/<key or number>.svg. The first anomaly also gets a PNG, which is the
-    run's thumbnail.
+    The plots follow the order of `results`. An anomaly's file is <key or number>.svg. If a check
+    found that replicas lack data, a plot of what each one holds precedes those of its anomalies.
     """
-    anomalies = [
-        (name, anomaly)
-        for name, result in results.items()
-        if result.verdict == Verdict.INVALID
-        for anomaly in result.anomalies
-    ][:MAX_PLOTS]
-    _remove_old_output(run_dir / ANOMALIES_DIR)
-    if not anomalies:
-        return []
-    (run_dir / ANOMALIES_DIR).mkdir(parents=True, exist_ok=True)
-    calls = index_calls(history)
-    observations = list_observations(history.ops)
-    stems = _choose_file_stems([anomaly for _, anomaly in anomalies])
+    directory = run_dir / ANOMALIES_DIR
+    _remove_old_output(directory)
     plots: list[tuple[str, Path]] = []
-    for (name, anomaly), stem in zip(anomalies, stems, strict=True):
-        title = format_anomaly_title(name, anomaly)
-        path = run_dir / ANOMALIES_DIR / f"{stem}.svg"
+    for title, stem, draw in _plan_plots(history, results, faults, render_errors):
+        path = directory / f"{stem}.svg"
+        if any(path == written for _, written in plots):  # Two checks found the same loss.
+            continue
+        directory.mkdir(parents=True, exist_ok=True)
         with render_errors.rendering(f"anomalies/{path.name}"):
-            picture.plot_anomaly(
-                path,
-                anomaly,
-                calls,
-                faults,
-                observations,
-                title=title,
-                png=not plots,
-                timed=history.is_timed,
-            )
+            draw(path, png=not plots)
             plots.append((title, path))
     return plots
 
 
-def write_replica_plots(
-    run_dir: Path,
+def _plan_plots(
     history: History,
     results: Mapping[str, CheckResult],
     faults: Sequence[FaultInterval],
-) -> list[tuple[str, Path]]:
-    """Plot what each replica lacks into anomalies/, and return the title and path of each plot."""
-    findings = {finding.code: finding for result in results.values() for finding in result.findings}
-    lacks_elements = findings.keys() & {
-        FindingCode.ELEMENT_LOST,
-        FindingCode.ELEMENT_MISSING_ON_NODE,
+    render_errors: RenderErrorLog,
+) -> Iterator[_PlannedPlot]:
+    """Yield the plots of each invalid result, in the order in which they are shown."""
+    invalid = {
+        name: result for name, result in results.items() if result.verdict == Verdict.INVALID
     }
-    divergence = findings.get(FindingCode.REPLICAS_DIVERGED)
-    if not lacks_elements and not divergence:
-        return []
-    from weaklink.harness.report.plots import replicas
+    if not invalid:
+        return
+    plot_anomaly = partial(
+        picture.plot_anomaly,
+        calls=index_calls(history),
+        faults=faults,
+        observations=list_observations(history.ops),
+        timed=history.is_timed,
+    )
+    stems: list[str] = []
+    for name, result in invalid.items():
+        replica_plot = None
+        with render_errors.rendering("the replicas"):
+            replica_plot = _plan_replica_plot(result, history, faults)
+        if replica_plot:
+            yield replica_plot
+        for anomaly in result.anomalies[: MAX_PLOTS - len(stems)]:
+            stems.append(_choose_file_stem(anomaly, stems))
+            title = format_anomaly_title(name, anomaly)
+            yield _PlannedPlot(
+                title, stems[-1], partial(plot_anomaly, anomaly=anomaly, title=title)
+            )
 
-    directory = run_dir / ANOMALIES_DIR
-    plots = []
-    if lacks_elements and len(elements := replicas.sort_elements_by_replica(history)) > 1:
-        directory.mkdir(exist_ok=True)
-        path = directory / "replica-elements.svg"
-        replicas.plot_elements(path, elements, faults)
-        plots.append((replicas.ELEMENTS_TITLE, path))
-    if divergence:
-        nodes = {node for group in divergence.details.get("groups", ()) for node in group}
+
+def _plan_replica_plot(
+    result: CheckResult, history: History, faults: Sequence[FaultInterval]
+) -> _PlannedPlot | None:
+    """Return the plot of what each replica holds, if that shows a check's main finding."""
+    if not result.findings:
+        return None
+    finding = result.findings[0]
+    if finding.code in _MISSING_ELEMENT_CODES and history.is_timed:
+        elements = replicas.sort_elements_by_replica(history)
+        if any(replica.missing for replica in elements.values()):
+            draw = partial(replicas.plot_elements, replicas=elements, faults=faults)
+            return _PlannedPlot(replicas.ELEMENTS_TITLE, ELEMENTS_PLOT, draw)
+    if finding.code == FindingCode.REPLICAS_DIVERGED:
+        nodes = {node for group in finding.details.get("groups", ()) for node in group}
         states = {node: final.state for node, final in history.node_states.items() if node in nodes}
         if replicas.tabulate_differences(list(states.values())):
-            directory.mkdir(exist_ok=True)
-            path = directory / "replica-states.svg"
-            replicas.plot_states(path, states)
-            plots.append((replicas.STATES_TITLE, path))
-    return plots
+            draw = partial(replicas.plot_states, states=states)
+            return _PlannedPlot(replicas.STATES_TITLE, STATES_PLOT, draw)
+    return None
 
 
 def _remove_old_output(directory: Path) -> None:
@@ -108,13 +129,11 @@ def _remove_old_output(directory: Path) -> None:
         directory.rmdir()
 
 
-def _choose_file_stems(anomalies: Sequence[Anomaly]) -> list[str]:
-    """Return a unique file stem for each anomaly: its sanitized key, or else its number."""
-    used: list[str] = []
-    for number, anomaly in enumerate(anomalies, 1):
-        stem = "" if anomaly.key is None else sanitize_file_name(str(anomaly.key))
-        stem = stem if stem and stem not in (*used, "index") else str(number)
-        while stem in used:
-            stem += "-2"
-        used.append(stem)
-    return used
+def _choose_file_stem(anomaly: Anomaly, earlier_stems: Sequence[str]) -> str:
+    """Return an unused file stem for an anomaly: its sanitized key, or else its number."""
+    stem = "" if anomaly.key is None else sanitize_file_name(str(anomaly.key))
+    if not stem or stem in earlier_stems or stem in _RESERVED_STEMS:
+        stem = str(len(earlier_stems) + 1)
+    while stem in earlier_stems:
+        stem += "-2"
+    return stem

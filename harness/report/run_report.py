@@ -9,7 +9,7 @@ from pathlib import Path
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.history import History
-from weaklink.harness.report.anomaly_files import write_anomaly_plots, write_replica_plots
+from weaklink.harness.report.anomaly_files import write_anomaly_plots
 from weaklink.harness.report.extensions import ReportAdditions, get_report_extension
 from weaklink.harness.report.failure_report import MARKDOWN_FILE, write_failure_report
 from weaklink.harness.report.html.run_page import PAGE_FILE, write_run_page
@@ -31,8 +31,6 @@ def write_report_files(run: ReportedRun, plot_command: str) -> list[RunNote]:
     plots = []
     with errors.rendering("the anomalies"):
         plots = write_anomaly_plots(run.directory, run.history, run.ranked_results, faults, errors)
-    with errors.rendering("the replicas"):
-        plots += write_replica_plots(run.directory, run.history, run.ranked_results, faults)
 
     # 2. Collect the sections that only this kind of plan has.
     additions = ReportAdditions()

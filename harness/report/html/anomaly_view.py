@@ -22,7 +22,12 @@ from weaklink.harness.report.plots.swimlanes import (
     get_return_time,
     select_counterexample_ops,
 )
-from weaklink.harness.report.proof_steps import ProofItem, describe_proof_items, get_cycle
+from weaklink.harness.report.proof_steps import (
+    ProofItem,
+    describe_proof_items,
+    get_cycle,
+    name_anomaly_ops,
+)
 from weaklink.harness.store.recording_focus import find_stuck_time
 
 MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.
@@ -61,7 +66,7 @@ class PageAnomaly(Struct, frozen=True):
         node: The node that the failure names, or "".
         violating_op: The invocation index of the operation that is wrong, if there is one.
         ops: The invocation indices of the counterexample.
-        op_names: Names such as "T1", by invocation index.
+        op_names: Names such as "A" or "T1", by invocation index.
         observations: The history indices of related events, such as watch notifications.
     """
 
@@ -137,7 +142,7 @@ def build_anomaly_view(
         time=violating_call.last_op.time if violating_call else anomaly.window[1],
         violating_op=anomaly.violating_op if violating_call else None,
         ops=tuple(sorted(indices)),
-        op_names=dict(anomaly.op_names),
+        op_names=name_anomaly_ops(anomaly),
         observations=anomaly.observations,
         linearizations=tuple(
             _build_linearization(linearization, calls, history.end_time)

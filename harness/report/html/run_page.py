@@ -18,7 +18,12 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import dump_plan, format_hosts
-from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, MAX_PLOTS
+from weaklink.harness.report.anomaly_files import (
+    ANOMALIES_DIR,
+    ELEMENTS_PLOT,
+    MAX_PLOTS,
+    STATES_PLOT,
+)
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.failure_report import FailureReport, ShrinkSummary
@@ -99,6 +104,9 @@ def write_run_page(
         tone = "unsure"
         error = PageAnomaly(sanitize_line(headline), history.end_time)
         views.insert(0, AnomalyView(error, failure.details))
+    elif run.accepted_reason and tone == "bad":
+        headline = f"Accepted ({run.accepted_reason}): {headline}"
+        tone = "accepted"
 
     notes = [*map(str, filter(None, [run.error, *run.notes])), *render_errors]
     fault_events = list_display_events(history)
@@ -257,6 +265,8 @@ def _write_page(
         omissions=data.notes,
         has_recording=(directory / RECORDING_FILE).exists(),
         plots=[(title, quote(path.relative_to(directory).as_posix())) for title, path in plots],
+        # The timeline shows an anomaly's operations, but not what each replica holds.
+        opens_on_charts=bool(plots) and plots[0][1].stem in (ELEMENTS_PLOT, STATES_PLOT),
         run=run,
     )
     write_atomic(directory / PAGE_FILE, html)

@@ -143,11 +143,13 @@ def draw_fault_strips(
     right: float,
     top: float,
 ) -> None:
-    """Draw the result of `lay_out_fault_strips` in a Matplotlib figure."""
+    """Draw the result of `lay_out_fault_strips` with Matplotlib. Omit truncated labels."""
     for strip in lay_out_fault_strips(rows, time_to_x, left, right, top):
         bar_top = strip.y - STRIP_BAR_HEIGHT / 2
         width = strip.right - strip.left
         axes.add_artist(_make_rectangle(strip.left, bar_top, width, STRIP_BAR_HEIGHT, strip.color))
+        if strip.label.endswith("…"):
+            continue
         axes.text(
             strip.label_x,
             strip.y,

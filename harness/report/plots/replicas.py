@@ -7,8 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
-from weaklink.harness.analysis.replica_lag import list_late_set_reads
+from weaklink.harness.analysis.fault_intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.formatting import (
     flatten_state,
@@ -25,8 +24,8 @@ from weaklink.harness.report.plots.canvas import (
     add_point_axes,
     create_figure,
     save_figure,
-    truncate_to_width,
     use_plot_style,
+    wrap_to_width,
 )
 from weaklink.harness.report.plots.palette import (
     GRID_COLOR,
@@ -40,16 +39,21 @@ from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-ELEMENTS_TITLE = "Acknowledged elements in each replica's final read"
-STATES_TITLE = "The replicas ended with different data"
+ELEMENTS_TITLE = "Acknowledged elements are missing at the end of the run (lost writes)"
+STATES_TITLE = "The replicas ended with different data (divergence)"
+
+_READ_OPERATIONS = ("elements", "read")
 
 _MARGIN = 22.0  # All lengths are in points.
 _LEFT = 170.0
 _RIGHT = WIDTH - _MARGIN
 _HEADER_HEIGHT = 72.0
 _LANE_HEIGHT = 46.0
-_ROW_HEIGHT = 24.0
-_MAX_STRIPS = 8
+_LABEL_WIDTH = _LEFT - _MARGIN - 8
+_LINE_HEIGHT = 14.0
+_ROW_PADDING = 10.0
+_MAX_LINES = 8  # Of a name or a cell.
+_MAX_STRIPS_PER_KIND = 3
 _MAX_ROWS = 16
 
 
@@ -60,10 +64,25 @@ class ReplicaElements(NamedTuple):
     missing: list[Nanos]
 
 
+class _TableCell(NamedTuple):
+    x: float
+    lines: list[str]
+    deviates: bool
+
+
 def sort_elements_by_replica(history: History) -> dict[NodeId, ReplicaElements]:
-    """Look up each acknowledged element in each replica's last read of its set."""
+    """Look up each acknowledged element in each replica's final read of its set.
+
+    A final read begins after all additions. The result is empty unless the history only adds and
+    reads, because an element could otherwise be absent for a good reason.
+    """
+    if not {call.invoke.f for call in history.calls} <= {"add", *_READ_OPERATIONS}:
+        return {}
+    adds_end = max((call.end_time for call in history.calls if call.invoke.f == "add"), default=0)
     last_reads = {
-        (read.served_by, value_key(read.invoke.key)): read for read in list_late_set_reads(history)
+        (call.served_by, value_key(call.invoke.key)): call
+        for call in history.calls
+        if call.invoke.f in _READ_OPERATIONS and call.is_ok and call.invoke.time > adds_end
     }
     adds: dict[Any, list[tuple[Any, Nanos]]] = {}
     for call in history.calls:
@@ -82,16 +101,22 @@ def sort_elements_by_replica(history: History) -> dict[NodeId, ReplicaElements]:
 
 
 def plot_elements(
-    path: Path, replicas: Mapping[NodeId, ReplicaElements], faults: Sequence[FaultInterval]
+    path: Path,
+    replicas: Mapping[NodeId, ReplicaElements],
+    faults: Sequence[FaultInterval],
+    *,
+    png: bool,
 ) -> None:
-    """Plot a lane for each replica, with a line for each element, as SVG and PNG files."""
+    """Plot a lane for each replica, with a line for each element, as SVG and optionally PNG."""
     times = [time for replica in replicas.values() for time in replica.present + replica.missing]
     times += [fault.start for fault in exclude_epochs(faults)]
     end = round(max(times) * 1.03) + 1
     faults = panels.select_overlapping(faults, 0, end)
-    fault_rows = panels.pack_into_rows(faults)[:_MAX_STRIPS]
+    fault_rows = _pack_by_kind(faults)
+    names = [_wrap(node or "the system", _LABEL_WIDTH) for node in replicas]
+    lane_height = _LANE_HEIGHT + _LINE_HEIGHT * (max(map(len, names)) - 1)
     top = _HEADER_HEIGHT + panels.STRIP_HEIGHT * len(fault_rows) + 4
-    bottom = top + _LANE_HEIGHT * len(replicas)
+    bottom = top + lane_height * len(replicas)
 
     def time_to_x(time: float) -> float:
         return _LEFT + min(time / end, 1) * (_RIGHT - _LEFT)
@@ -104,16 +129,24 @@ def plot_elements(
         figure = create_figure(WIDTH, bottom + 46)
         axes = add_point_axes(figure, 0, 0, WIDTH, bottom + 46)
         note = (
-            "Each line is an element. The replica has the blue ones, and lacks the taller red ones."
+            "Each line is an element whose addition was acknowledged. The replica's "
+            "final read returned the blue ones, and lacked the taller red ones."
         )
         _draw_header(axes, ELEMENTS_TITLE, note)
         panels.draw_fault_strips(axes, fault_rows, time_to_x, _LEFT, _RIGHT, _HEADER_HEIGHT)
+        for index, (band, *_) in enumerate(fault_rows):
+            y = _HEADER_HEIGHT + (index + 0.5) * panels.STRIP_HEIGHT
+            kind = "roles" if band.kind == EPOCH_KIND else sanitize_line(band.kind)
+            axes.text(_MARGIN, y, kind, color=MUTED_COLOR, va="center")
         panels.draw_fault_shading(axes, faults, time_to_x, (_LEFT, _RIGHT), (top, bottom))
-        for lane, (node, (present, missing)) in enumerate(replicas.items()):
-            y = top + (lane + 0.5) * _LANE_HEIGHT
+        for lane, (present, missing) in enumerate(replicas.values()):
+            y = top + (lane + 0.5) * lane_height
+            count_y = y + 4 + _LINE_HEIGHT * len(names[lane]) / 2
+            _draw_lines(
+                axes, _MARGIN, count_y - _LINE_HEIGHT * len(names[lane]), names[lane], "bold"
+            )
             count = f"lacks {len(missing):,} of {len(present) + len(missing):,}"
-            axes.text(_MARGIN, y - 3, sanitize_line(node), size=11, weight="bold")
-            axes.text(_MARGIN, y + 11, count, color=RED if missing else MUTED_COLOR)
+            axes.text(_MARGIN, count_y, count, color=RED if missing else MUTED_COLOR)
             draw_elements(present, y, 10, OUTCOME_COLORS["ok"])
             draw_elements(missing, y, 17, RED)
 
@@ -122,7 +155,16 @@ def plot_elements(
         for seconds in choose_ticks(0, end / SECOND, 12):
             axes.text(time_to_x(seconds * SECOND), bottom + 14, format_tick(seconds), **style)
         axes.text((_LEFT + _RIGHT) / 2, bottom + 31, "time of the acknowledgment (s)", **style)
-        save_figure(figure, path, png=True)
+        save_figure(figure, path, png=png)
+
+
+def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
+    """Put faults into rows of one kind each, so that a bar with no room for a label has a name."""
+    rows = []
+    for kind in dict.fromkeys(fault.kind for fault in faults):
+        same_kind = [fault for fault in faults if fault.kind == kind]
+        rows += panels.pack_into_rows(same_kind)[:_MAX_STRIPS_PER_KIND]
+    return rows
 
 
 def tabulate_differences(states: Sequence[Any]) -> dict[str, list[tuple[str, bool]]]:
@@ -162,39 +204,48 @@ def _format_cell(value: Any, all_values: Sequence[Any]) -> str:
     return f"{pluralize(len(value), 'item')}: {detail}"
 
 
-def plot_states(path: Path, states: Mapping[NodeId, Any]) -> None:
-    """Plot a table of the keys whose values differ between replicas, as SVG and PNG files."""
+def plot_states(path: Path, states: Mapping[NodeId, Any], *, png: bool) -> None:
+    """Plot a table of the keys whose values differ between replicas, as SVG and optionally PNG."""
     rows = tabulate_differences(list(states.values()))
     shown = list(rows.items())[:_MAX_ROWS]
-    height = _HEADER_HEIGHT + _ROW_HEIGHT * (len(shown) + 1) + _MARGIN
     column_width = (_RIGHT - _LEFT) / len(states)
-
-    def draw_row(index: int, label: str, cells: Iterable[tuple[str, bool]], weight: str) -> None:
-        y = _HEADER_HEIGHT + (index + 1) * _ROW_HEIGHT
-        axes.hlines(y, _MARGIN, _RIGHT, color=GRID_COLOR, lw=0.6)
-        label = truncate_to_width(sanitize_line(label), _LEFT - _MARGIN - 8, 10)
-        axes.text(_MARGIN, y - 8, label, size=10, weight=weight)
+    table = []
+    for key, cells in [("key", [(node, False) for node in states]), *shown]:
+        row = [_TableCell(_MARGIN, _wrap(key, _LABEL_WIDTH), deviates=False)]
         for column, (text, deviates) in enumerate(cells):
-            axes.text(
-                _LEFT + column * column_width,
-                y - 8,
-                truncate_to_width(sanitize_line(text), column_width - 8, 10, "bold"),
-                size=10,
-                weight="bold" if deviates else weight,
-                color=RED if deviates else TEXT_COLOR,
-            )
+            lines = _wrap(text, column_width - 8)
+            row.append(_TableCell(_LEFT + column * column_width, lines, deviates))
+        table.append(row)
+    heights = [_ROW_PADDING + _LINE_HEIGHT * max(len(cell.lines) for cell in row) for row in table]
+    height = _HEADER_HEIGHT + sum(heights) + _MARGIN
 
     with use_plot_style():
         figure = create_figure(WIDTH, height)
         axes = add_point_axes(figure, 0, 0, WIDTH, height)
-        note = "These keys differ. A value is red unless a majority of the replicas has it."
+        note = "These keys differ. A value is red unless most replicas have it."
         if len(shown) < len(rows):
             note += f" Only the first {len(shown)} of {len(rows):,} are shown."
         _draw_header(axes, STATES_TITLE, note)
-        draw_row(0, "key", [(node, False) for node in states], "bold")
-        for index, (key, cells) in enumerate(shown, 1):
-            draw_row(index, key, cells, "normal")
-        save_figure(figure, path, png=True)
+        top = _HEADER_HEIGHT
+        for row, row_height in zip(table, heights, strict=True):
+            for x, lines, deviates in row:
+                weight = "bold" if deviates or row is table[0] else "normal"
+                _draw_lines(axes, x, top + 16, lines, weight, RED if deviates else TEXT_COLOR)
+            top += row_height
+            axes.hlines(top, _MARGIN, _RIGHT, color=GRID_COLOR, lw=0.6)
+        save_figure(figure, path, png=png)
+
+
+def _wrap(text: str, width: float) -> list[str]:
+    return wrap_to_width(sanitize_line(text), width, 10, _MAX_LINES, weight="bold")
+
+
+def _draw_lines(
+    axes: Axes, x: float, y: float, lines: Sequence[str], weight: str, color: str = TEXT_COLOR
+) -> None:
+    """Draw lines of text, the first of them on the baseline `y`."""
+    for index, line in enumerate(lines):
+        axes.text(x, y + index * _LINE_HEIGHT, line, size=10, weight=weight, color=color)
 
 
 def _draw_header(axes: Axes, title: str, note: str) -> None:

@@ -105,14 +105,12 @@ function findIdleNodes(run, activeLanes, selected) {
  * @param {number} preferredHeight
  */
 function layOutLanes(
-  { run, settings, linearization, mainOps, messages, events, activeLanes: active, foldedNodes },
+  { run, linearization, mainOps, otherOps, messages, events, activeLanes: active, foldedNodes },
   top,
   preferredHeight,
 ) {
   const main = new Set(listOps(run, mainOps).map((op) => op.process));
-  const others = listProcesses(
-    run.data.ops.filter((op) => settings.allOps && !main.has(op.process)),
-  );
+  const others = listProcesses(otherOps.filter((op) => !main.has(op.process)));
   const otherRows = packIntoRows(others).sort(([a], [b]) =>
     a.name.localeCompare(b.name, "en", { numeric: true }),
   );

@@ -6,10 +6,8 @@ function drawOperations(drawing) {
   const { run, settings, mainOps, anomaly } = scene;
   const main = listOps(run, new Set([anomaly?.violating_op ?? -1, ...mainOps]));
   for (const op of main) drawOperation(drawing, op, true);
+  for (const op of scene.otherOps) drawOperation(drawing, op, false);
   if (!settings.allOps) return;
-  for (const op of run.data.ops) {
-    if (!mainOps.has(op.index)) drawOperation(drawing, op, false);
-  }
   const first = [...lanes.values()].find(
     (lane) => lane.kind === "other" && lane.label !== OTHER_CLIENTS,
   );

@@ -151,6 +151,20 @@ function chooseFirstEventId(run, anomalyIndex) {
 }
 
 /**
+ * Return the other operations on an anomaly's keys that overlap its time span.
+ *
+ * @param {Run} run
+ * @param {Anomaly | undefined} anomaly
+ */
+function findBystanders(run, anomaly) {
+  const ops = listOps(run, anomaly?.ops ?? []);
+  const keys = new Set(ops.map((op) => op.facts.key));
+  const start = Math.min(...ops.map((op) => op.start));
+  const end = Math.max(...ops.map((op) => op.end));
+  return run.data.ops.filter((op) => keys.has(op.facts.key) && op.start <= end && op.end >= start);
+}
+
+/**
  * @param {Run} run
  * @param {Settings} settings Must select an existing event.
  * @returns {Scene}
@@ -165,6 +179,9 @@ function buildScene(run, settings) {
   for (const step of linearization?.steps ?? []) mainOps.add(step.op);
   for (const [op] of linearization?.illegal_next_ops.slice(0, 1) ?? []) mainOps.add(op);
   if (selected.kind === "op" && !settings.allOps) mainOps.add(selected.index);
+
+  let otherOps = followed || linearization ? [] : findBystanders(run, anomaly);
+  if (settings.allOps) otherOps = run.data.ops;
 
   const related = followed
     ? { ...followOperation(run, followed), contextMessages: new Set() }
@@ -238,6 +255,7 @@ function buildScene(run, settings) {
     followed,
     selected,
     mainOps,
+    otherOps: otherOps.filter((op) => !mainOps.has(op.index)),
     steps,
     messages,
     selectedMessages,

@@ -162,6 +162,7 @@
  * @property {Operation | undefined} followed
  * @property {RunEvent} selected
  * @property {Set<number>} mainOps The operations whose processes have a lane above the nodes.
+ * @property {Operation[]} otherOps The other operations that are drawn, in order of invocation.
  * @property {Set<number>} steps
  * @property {Set<number>} messages
  * @property {Set<number>} selectedMessages

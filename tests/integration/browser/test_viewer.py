@@ -106,9 +106,11 @@ def test_all_panels_follow_one_selection(page: Any) -> None:
     operation.click()
     selection = f"op-{operation.get_attribute('data-op')}"
     assert get_selection(page) == page.get_attribute(".op.selected", "data-event") == selection
-    assert operation.inner_text() in page.inner_text("#details")
+    assert operation.inner_text() in page.locator("#lanes text").all_text_contents()
+    _, _, text = operation.inner_text().partition(": ")
+    assert text and text in page.inner_text("#details")
 
-    assert operation.inner_text() in page.inner_text("#followed-op")
+    assert text in page.inner_text("#followed-op")
     page.get_by_text("Back to the anomaly").click()
     page.locator("#lanes text.bad", has_text="dropped").first.click()
     assert "dropped (partition)" in page.inner_text(".row.selected")
@@ -310,6 +312,23 @@ def test_linearization_shows_the_states_of_the_model(browser: Browser, tmp_path:
         assert "returned 4, but the value is 7" in page.inner_text("#details")
         page.keyboard.press("ArrowLeft")
         assert "Step 2 of the linearization: 4 → 7" in page.inner_text("#details")
+    assert browser.errors == []
+
+
+def test_bystanders_on_the_same_key_surround_the_anomaly(browser: Browser, tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    builder.add_op(0, "write", 4, 1 * MS, 2 * MS, key=1)
+    builder.add_op(1, "write", 7, 3 * MS, 8 * MS, key=1)
+    builder.add_op(3, "read", None, 4 * MS, 5 * MS, result=4, key=1)
+    builder.add_op(4, "write", 9, 4 * MS, 5 * MS, key=2)
+    builder.add_op(2, "read", None, 9 * MS, 10 * MS, result=4, key=1)
+    builder.add_op(5, "write", 8, 20 * MS, 21 * MS, key=1)
+    history = builder.build_history()
+    with browser.open(write_page(tmp_path, history, check(history, "register"))) as page:
+        (bystander,) = page.locator("#lanes .op:not(.main) title").all_text_contents()
+        assert bystander.startswith("process 3: read")
+        page.locator("#lanes .op:not(.main)").click()
+        assert "process 3" in page.inner_text("#details")
     assert browser.errors == []
 
 
