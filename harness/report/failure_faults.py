@@ -18,7 +18,12 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.nemesis import find_fault_kind
-from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
+from weaklink.harness.history.formatting import (
+    format_time,
+    join_with_conjunction,
+    pluralize,
+    sanitize_line,
+)
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.plots.swimlanes import index_calls
@@ -119,8 +124,7 @@ def describe_faults_near_violation(
     if time is None or not all_faults:
         return ()
 
-    # A write may be lost long before a read shows that, so each operation involved counts.
-    moments = [time, *(calls[index].end_time for index in indexes if index in calls)]
+    moments = list_failure_moments(anomaly, calls, time)
     nearest = select_nearest_faults(list_faults_until(history, time), moments)
     rows = []
     for fault in nearest:
@@ -137,14 +141,51 @@ def describe_faults_near_violation(
     return tuple(f"{period:<{width}}  {description}" for period, description in rows)
 
 
+def list_failure_moments(
+    anomaly: Anomaly | None, calls: Mapping[int, Call], time: Nanos
+) -> list[Nanos]:
+    """Return the time of a failure, and the completion time of each operation involved.
+
+    A write may be lost long before a read shows that, so a fault near either one matters.
+    """
+    indexes = {*anomaly.counterexample, anomaly.violating_op} if anomaly else set()
+    return [time, *(calls[index].end_time for index in indexes if index in calls)]
+
+
 def select_nearest_faults(
-    faults: Sequence[ReportedFault], moments: Sequence[Nanos]
+    faults: Sequence[ReportedFault], moments: Sequence[Nanos], count: int = MAX_NEARBY_FAULTS
 ) -> list[ReportedFault]:
-    """Return the few faults that were active closest to any of `moments`, in order of start."""
+    """Return the `count` faults that were active closest to any of `moments`, in order of start."""
+    ranked = sorted(faults, key=lambda fault: (_measure_distance(fault, moments), -fault.start))
+    return sorted(ranked[:count], key=lambda fault: fault.start)
 
-    def measure_distance(fault: ReportedFault) -> Nanos:
-        end = max(moments) if fault.end is None else fault.end
-        return min(max(fault.start - moment, moment - end, 0) for moment in moments)
 
-    ranked = sorted(faults, key=lambda fault: (measure_distance(fault), -fault.start))
-    return sorted(ranked[:MAX_NEARBY_FAULTS], key=lambda fault: fault.start)
+def _measure_distance(fault: ReportedFault, moments: Sequence[Nanos]) -> Nanos:
+    end = max(moments) if fault.end is None else fault.end
+    return min(max(fault.start - moment, moment - end, 0) for moment in moments)
+
+
+def describe_trigger(faults: Sequence[ReportedFault], moments: Sequence[Nanos]) -> str:
+    """Say in a sentence which of the `faults` before a failure probably triggered it.
+
+    These are the ones that were active at one of the failure's `moments`, or else the nearest.
+
+    >>> kill, pause = ReportedFault("kill n1", 1, 2, ""), ReportedFault("pause n2", 5, 9, "")
+    >>> describe_trigger([kill, pause], [3])
+    'The system did not tolerate `kill n1`, the nearest of the 2 faults before the failure.'
+    """
+    if not faults:
+        return "The system failed by itself, before any fault was injected."
+    active_count = sum(_measure_distance(fault, moments) == 0 for fault in faults)
+    nearest = select_nearest_faults(faults, moments, min(max(active_count, 1), MAX_NEARBY_FAULTS))
+    descriptions = [
+        shorten(fault.description, MAX_DESCRIPTION_WIDTH, placeholder=" ...") for fault in nearest
+    ]
+    names = join_with_conjunction([f"`{text}`" for text in dict.fromkeys(descriptions)], "and")
+    if len(faults) == 1:
+        selection = "the only fault"
+    elif len(nearest) == len(faults):
+        selection = "the only faults"
+    else:
+        selection = f"the nearest of the {len(faults):,} faults"
+    return f"The system did not tolerate {names}, {selection} before the failure."

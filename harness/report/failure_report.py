@@ -49,7 +49,9 @@ from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.failure_faults import (
     ReportedFault,
+    describe_trigger,
     find_failure_time,
+    list_failure_moments,
     list_faults_until,
 )
 from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
@@ -74,6 +76,7 @@ from weaklink.harness.store.node_logs import LogLine, read_all_logs, separate_st
 from weaklink.harness.store.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
+    FAILURE_JSON_FILE,
     FAILURE_REPORT_FILE,
     SHRUNK_PLAN_FILE,
     find_first_plot,
@@ -94,7 +97,7 @@ if TYPE_CHECKING:
     from jinja2 import Template
 
 MARKDOWN_FILE = FAILURE_REPORT_FILE
-JSON_FILE = "failure.json"
+JSON_FILE = FAILURE_JSON_FILE
 SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
 MAX_OPERATIONS = 12
@@ -171,6 +174,7 @@ class FailureReport(Struct, frozen=True):
     reproduce: str
     plan: str
     shrinking: ShrinkSummary | None = None
+    cause: str = ""
     plot: str = ""
     other_failures: tuple[str, ...] = ()
     operations: tuple[ReportedOperation, ...] = ()
@@ -252,15 +256,26 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
         plan_text += f"# {additions.plan_comment}\n"
     plot_path = find_first_plot(run.directory)
 
+    if error:
+        attribution = blame.attribute_error(error)
+    else:
+        attribution = blame.attribute_verdict(check, outcomes, anomaly, history, run.notes)
+    cause = attribution.reason
+    if (
+        attribution.component == blame.SYSTEM
+        and check
+        and failures[check].verdict == Verdict.INVALID
+    ):
+        cause = describe_trigger(prior_faults, list_failure_moments(anomaly, calls, failure_time))
+
     return FailureReport(
         summary=format_error_headline(error) if error else format_headline(outcomes),
         check=check,
         details=strip_control_chars(details[:MAX_DETAILS_CHARS]),
         run=f"{run_description}, {len(history.calls):,} operations",
         driver=run.system.driver,
-        attribution=blame.attribute_error(error)
-        if error
-        else blame.attribute_verdict(check, outcomes, anomaly, history, run.notes),
+        attribution=attribution,
+        cause=cause,
         reproduce=run.command or shlex.join(["weaklink", "replay", str(run.directory)]),
         plan=plan_text,
         plot=plot_path.with_suffix(".png").relative_to(run.directory).as_posix()

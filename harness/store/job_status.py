@@ -135,17 +135,22 @@ class JobStatus(Struct, frozen=True):
         return self.has_results and not any(job.problem for job in self.merged_jobs)
 
     @property
-    def notes(self) -> list[str]:
-        """Sentences that explain what is missing, and which jobs failed."""
+    def problems(self) -> list[str]:
+        """Sentences that explain what is missing."""
         notes = [describe_unfinished_command(command) for command in self.unfinished]
         notes += [f"The job {job.name} {job.problem}." for job in self.merged_jobs if job.problem]
         notes += self.missing_shards
-        notes += [f"The job {name} failed. See its output." for name in self.failed_jobs]
         if self.has_unsaved_results:
             notes.append(f"This job {_UNSAVED_PROBLEM}.")
         elif not self.has_results:
             notes.append("This job completed no run. Any saved results are from earlier jobs.")
         return notes
+
+    @property
+    def notes(self) -> list[str]:
+        """Sentences that explain what is missing, and which jobs failed."""
+        failures = [f"The job {name} failed. See its output." for name in self.failed_jobs]
+        return self.problems + failures
 
 
 def describe_unfinished_command(command: str) -> str:

@@ -48,7 +48,8 @@ RESULTS_FILE = "results.json"
 PLAN_FILE = "plan.yaml"
 SHRUNK_PLAN_FILE = "shrunk.yaml"  # The shrunk plan, in the original run's directory.
 SEQUENCE_PLOT_FILE = "sequence.svg"
-FAILURE_REPORT_FILE = "failure.md"  # There is also a .json version.
+FAILURE_REPORT_FILE = "failure.md"
+FAILURE_JSON_FILE = "failure.json"
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 
 # Increase this when a saved file changes incompatibly. Files without a version have version 0.
@@ -456,7 +457,7 @@ def recover_run_result(
 
 
 def find_first_plot(run_dir: Path) -> Path | None:
-    """Return the SVG of a run's sequence diagram or first anomaly, or None if there is none."""
+    """Return the SVG of the plot that best explains a run's failure. Only that has a PNG too."""
     if (run_dir / SEQUENCE_PLOT_FILE).with_suffix(".png").exists():
         return run_dir / SEQUENCE_PLOT_FILE
     plots = sorted(path.with_suffix(".svg") for path in run_dir.glob("anomalies/*.png"))

@@ -1,6 +1,7 @@
 // In-page measurements for browser.py.
 window.measures = (() => {
   const SMALLEST = 9; // Minimum line height, in pixels.
+  const SMALLEST_SCALE = 2 / 3; // Below this, the text in a plot is too small.
   const OPERABLE = "a[href], button, input, select, textarea, summary, [tabindex='0']";
   const all = () => [...document.body.querySelectorAll("*")];
   const isShown = (element) => element.checkVisibility({ visibilityProperty: true, opacityProperty: true });
@@ -59,9 +60,19 @@ window.measures = (() => {
     return found;
   }
 
+  // Load the lazy images too. One that cannot be loaded is reported on the console.
+  async function loadImages() {
+    for (const image of document.images) image.loading = "eager";
+    await Promise.allSettled([...document.images].map((image) => image.decode()));
+  }
+
   function misplaced() {
     const flaws = [], page = document.documentElement, found = lines();
     if (page.scrollWidth > page.clientWidth) flaws.push(`the page is ${page.scrollWidth} pixels wide`);
+    for (const image of document.querySelectorAll("img:not(a.card img)")) { // A card has a mere preview.
+      if (isShown(image) && image.width < SMALLEST_SCALE * image.naturalWidth)
+        flaws.push(`the image '${short(image.alt)}' is too small`);
+    }
     found.sort((a, b) => a.seen.top - b.seen.top).forEach((line, i) => {
       if (line.isCut) flaws.push(`'${line.text}' is cut off`);
       if (line.size < SMALLEST) flaws.push(`'${line.text}' is too small`);
@@ -107,5 +118,5 @@ window.measures = (() => {
     ];
   }
 
-  return { misplaced, inView, noteFocus, outOfReach };
+  return { loadImages, misplaced, inView, noteFocus, outOfReach };
 })();

@@ -23,7 +23,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-VIEWPORT_WIDTHS = (1400, 390)  # Desktop and phone.
+VIEWPORT_WIDTHS = (1400, 390, 360)  # A desktop and two phones.
 COLOR_SCHEMES = ("light", "dark")
 MIN_CONTRAST_RATIO = 4.5  # The WCAG 2 minimum for text.
 MAX_TAB_PRESSES = 1_000
@@ -101,7 +101,8 @@ class Browser:
 
 
 def find_layout_problems(page: Any) -> list[str]:
-    """Report horizontal scrolling, and text that is clipped, too small or overlapping."""
+    """Report horizontal scrolling, shrunken plots, and clipped, tiny or overlapping text."""
+    page.evaluate("measures.loadImages()")
     return list(page.evaluate("measures.misplaced()"))
 
 

@@ -1,8 +1,9 @@
 """Write index.html, the page of a results directory.
 
-It starts with the latest session: what is missing, its failures, and its runs with their anomaly
-graphs. Each plan's recent verdicts, earlier failures and all saved runs follow. Links are relative,
-and avoid the `latest` symbolic links, so that they work in a moved directory and in a CI artifact.
+It starts with the latest session: what is missing, and each failure with its cause and one graph.
+The other runs, each plan's recent verdicts, earlier failures and all saved runs follow.
+Links are relative, and avoid the `latest` symbolic links, so that they work in a moved directory
+and in a CI artifact.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -17,6 +19,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_DESCRIPTIONS,
     EXIT_ERROR,
@@ -26,15 +29,21 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.matrix_table import MatrixTable
-from weaklink.harness.store.campaign_stats import SavedRunSummary
+from weaklink.harness.store.campaign_stats import REVIEW_REASON, SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.store.job_status import JobStatus, load_session_status
 from weaklink.harness.store.matrix_record import PAGE_FILE, PLOT_FILE, load_matrices
-from weaklink.harness.store.run_directory import find_first_plot, write_atomic
+from weaklink.harness.store.run_directory import (
+    FAILURE_JSON_FILE,
+    find_first_plot,
+    safe_read_json,
+    write_atomic,
+)
 from weaklink.harness.store.run_result import capitalize_sentence, first_clause
 from weaklink.harness.store.triage import (
     ACCEPTED,
@@ -60,8 +69,15 @@ MAX_LATEST_RUNS = 6
 INITIAL_ROW_COUNT = 20  # Rows of the table of runs that are shown at first.
 
 _CURRENT_STATES = (*ACTIVE_STATES, *TOLERATED_STATES)  # These groups come before the latest runs.
-_EXIT_CODES_WORST_FIRST = (EXIT_FAILED, EXIT_ERROR, EXIT_UNKNOWN, EXIT_OK)
-_CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
+_FAILED = EXIT_DESCRIPTIONS[EXIT_FAILED]
+_CSS_CLASS_BY_OUTCOME = {  # The worst outcome of a run comes first.
+    _FAILED: "bad",
+    EXIT_DESCRIPTIONS[EXIT_ERROR]: "bad",
+    EXIT_DESCRIPTIONS[EXIT_UNKNOWN]: "unsure",
+    FOR_REVIEW: "soft",
+    ACCEPTED: "soft",
+    EXIT_DESCRIPTIONS[EXIT_OK]: "good",
+}
 _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session.",
     REGRESSED: "These failures were resolved, but occurred again in the latest session.",
@@ -91,10 +107,36 @@ class RunTableRow(Struct, frozen=True):
     directory: str
     has_report: bool
     cell: str = ""
+    is_failure: bool = False
+
+
+class _SavedFailure(Struct, frozen=True):
+    """The fields of a run's failure.json that the index shows."""
+
+    check: str = ""
+    cause: str = ""
+    details: str = ""
+
+
+class FailureCard(Struct, frozen=True):
+    """A failure group, with what explains its example run.
+
+    Attributes:
+        number: Its position among all groups, from 1.
+        cause: The likely cause in a sentence, or "".
+        plot: The plot that best explains the failure, if there is one.
+        details: The check's message or the error, if no plot of an anomaly says as much.
+    """
+
+    group: FailureGroup
+    number: int
+    cause: str
+    plot: Path | None
+    details: str
 
 
 class LatestRunCard(Struct, frozen=True):
-    """One of the latest runs, with the graph of its first anomaly, or else its timeline."""
+    """One of the latest runs that did not fail, with an expected anomaly or else its timeline."""
 
     run: RunTableRow
     thumbnail: Path | None
@@ -149,9 +191,9 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
         "several": pluralize,
         "href": partial(_format_href, results_dir),
     }
-    groups_by_state = {
-        state: [group for group in triage.groups if group.state == state] for state in TRIAGE_STATES
-    }
+    cards_by_state: dict[str, list[FailureCard]] = {}
+    for number, group in enumerate(triage.groups, 1):
+        cards_by_state.setdefault(group.state, []).append(_build_failure_card(group, number))
     sessions = triage.sessions[-MAX_SESSIONS:][::-1]
     rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
     results_dir.mkdir(parents=True, exist_ok=True)
@@ -160,11 +202,16 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
         title=format_triage_title(triage, job),
         job=job,
         obsolete_acceptances=triage.obsolete_acceptances,
-        groups={state: groups for state, groups in groups_by_state.items() if groups},
+        # A failure on the page explains a failed job better than a pointer to the job's output.
+        job_notes=job.problems if cards_by_state.keys() & ACTIVE_STATES else job.notes,
+        cards_by_state=cards_by_state,
         meaning=_STATE_DESCRIPTIONS,
         all_groups=triage.groups,
-        current_states=_CURRENT_STATES,
+        active_states=ACTIVE_STATES,
+        tolerated_states=TOLERATED_STATES,
+        outcomes=EXIT_DESCRIPTIONS,
         sessions=sessions,
+        session_outcomes=_tabulate_session_outcomes(sessions),
         plan_verdicts=_tabulate_plan_verdicts(sessions, rows),
         omitted_sessions=max(0, len(triage.sessions) - MAX_SESSIONS),
         uncovered_assertions=triage.uncovered_assertions,
@@ -221,15 +268,36 @@ def _describe_session_without_news(triage: TriageReport) -> str:
     return "No run passed"
 
 
+def _build_failure_card(group: FailureGroup, number: int) -> FailureCard:
+    saved = _SavedFailure()
+    if group.run_dir:
+        with suppress(UserError):
+            saved = safe_read_json(group.run_dir / FAILURE_JSON_FILE, _SavedFailure)
+    if group.plot:
+        return FailureCard(group, number, saved.cause, group.plot, "")
+
+    plot = None
+    if group.run_dir and group.exit_code == EXIT_FAILED:  # Such as an outage or a crash.
+        chart = group.run_dir / ("latency.svg" if saved.check == LIMITS_CHECK else "rate.svg")
+        plot = chart if chart.is_file() else None
+    details = saved.details
+    if details.partition("; ")[0].lower() in group.summary.lower():
+        details = details.partition("; ")[2]
+    return FailureCard(group, number, saved.cause, plot, details)
+
+
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
+    outcome = EXIT_DESCRIPTIONS.get(run.exit_code, "unfinished")
+    if run.accepted_reason:
+        outcome = FOR_REVIEW if run.accepted_reason == REVIEW_REASON else ACCEPTED
     is_finished = run.exit_code in EXIT_DESCRIPTIONS
     has_report = os.path.exists(f"{results_dir}/{run.directory}/report.html")
     page = "report.html" if has_report else ""
     return RunTableRow(
         started=run.start_time,
         plan=sanitize_line(run.plan),
-        outcome=EXIT_DESCRIPTIONS.get(run.exit_code, "unfinished"),
-        css_class=_CSS_CLASS_BY_EXIT_CODE.get(run.exit_code, "unsure"),
+        outcome=outcome,
+        css_class=_CSS_CLASS_BY_OUTCOME.get(outcome, "unsure"),
         summary=sanitize_line(run.summary or run.read_error or _describe_expected_anomaly(run)),
         seed=sanitize_line(str(run.seed)),
         driver=sanitize_line(run.driver),
@@ -239,6 +307,7 @@ def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
         directory=run.directory,
         has_report=has_report,
         cell=sanitize_line(format_cell(run.cell)),
+        is_failure=bool(run.signature),
     )
 
 
@@ -259,6 +328,7 @@ def _select_latest_runs(
     """Return cards for the latest session's runs with a report. The lists start with the newest."""
     # A matrix has one card for all its cells. Only those with an anomaly also get their own.
     reported = [row for row in rows if row.has_report and (row.summary or not row.cell)]
+    reported = [row for row in reported if not row.is_failure]  # Those are shown by their groups.
     if sessions:
         reported = [row for row in reported if row.started >= sessions[0].start_time]
     return [
@@ -272,7 +342,7 @@ def _list_matrices(results_dir: Path) -> list[MatrixCard]:
     for directory, record in load_matrices(results_dir).items():
         table = MatrixTable(record)
         outcome = EXIT_DESCRIPTIONS[table.exit_code]
-        css_class = _CSS_CLASS_BY_EXIT_CODE.get(table.exit_code, "unsure")
+        css_class = _CSS_CLASS_BY_OUTCOME[outcome]
         cards.append(
             MatrixCard(table, outcome, css_class, directory / PAGE_FILE, directory / PLOT_FILE)
         )
@@ -299,11 +369,11 @@ def _tabulate_plan_verdicts(
             reported.setdefault(row.plan, []).append(row)
 
     def rank_plan(plan: str) -> int:
-        counts = sessions[0].plan_exit_codes.get(plan, {})
-        for rank, exit_code in enumerate(_EXIT_CODES_WORST_FIRST):
-            if counts.get(exit_code):
+        counts = _count_outcomes(sessions[0], plan)
+        for rank, outcome in enumerate(_CSS_CLASS_BY_OUTCOME):
+            if counts[outcome]:
                 return rank
-        return len(_EXIT_CODES_WORST_FIRST)
+        return len(_CSS_CLASS_BY_OUTCOME)
 
     plans = sorted({plan for session in sessions for plan in session.plan_exit_codes})
     return {
@@ -320,13 +390,36 @@ def _count_verdicts(
     for row in plan_rows:
         if session.start_time <= row.started <= session.end_time:
             links.setdefault(row.outcome, row.link)
-    counts = []
-    for exit_code in _EXIT_CODES_WORST_FIRST:
-        if runs := session.plan_exit_codes.get(plan, {}).get(exit_code):
-            outcome = EXIT_DESCRIPTIONS[exit_code]
-            css_class = _CSS_CLASS_BY_EXIT_CODE.get(exit_code, "unsure")
-            counts.append(VerdictCount(runs, outcome, css_class, links.get(outcome, "")))
+    counts = _count_outcomes(session, plan)
+    return [
+        VerdictCount(counts[outcome], outcome, css_class, links.get(outcome, ""))
+        for outcome, css_class in _CSS_CLASS_BY_OUTCOME.items()
+        if counts[outcome]
+    ]
+
+
+def _count_outcomes(session: SessionSummary, plan: str) -> Counter[str]:
+    """Count a plan's runs in a session by outcome. A tolerated failure does not count as failed."""
+    counts = Counter[str]()
+    for exit_code, outcome in EXIT_DESCRIPTIONS.items():
+        counts[outcome] = session.plan_exit_codes.get(plan, {}).get(exit_code, 0)
+    for state, runs_by_plan in session.tolerated.items():
+        counts[state] = runs_by_plan.get(plan, 0)
+        counts[_FAILED] -= counts[state]
     return counts
+
+
+def _tabulate_session_outcomes(sessions: Sequence[SessionSummary]) -> dict[str, list[int]]:
+    """Return the number of runs in each session, for each outcome that occurred, best first."""
+    totals = [
+        sum((_count_outcomes(session, plan) for plan in session.plan_exit_codes), Counter[str]())
+        for session in sessions
+    ]
+    return {
+        outcome: [counts[outcome] for counts in totals]
+        for outcome in reversed(_CSS_CLASS_BY_OUTCOME)
+        if any(counts[outcome] for counts in totals)
+    }
 
 
 def _format_href(results_dir: Path, path: Path) -> str:

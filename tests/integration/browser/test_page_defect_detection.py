@@ -22,6 +22,8 @@ DEFECTIVE_PAGE = """<!doctype html><meta name="viewport" content="width=device-w
 <p style="cursor: pointer">mouse only</p>
 <button style="outline: none">no ring</button>
 <img src="http://127.0.0.1:9/x.png" alt="">
+<img src="data:image/svg+xml,<svg xmlns='http://www.w3.org/2000/svg' width='900' height='9'/>"
+  style="max-width: 100%" alt="squeezed">
 <script>missing()</script>
 """
 
@@ -37,6 +39,7 @@ def test_every_kind_of_defect_is_detected_without_false_positives(
         "'off the edge' is cut off",
         "'under' overlaps 'over'",
         "'tiny' is too small",
+        "360: the image 'squeezed' is too small",
         "light: 'pale' has a contrast of 3.54",
         "dark: 'by night' has a contrast",
         "'on a bar' has a contrast",
@@ -46,5 +49,5 @@ def test_every_kind_of_defect_is_detected_without_false_positives(
         "missing is not defined",
     ):
         assert any(fragment in defect for defect in defects), (fragment, defects)
-    for fragment in ("'fine", "a link", "enough", "scrolled", "1400: the page", "light: 'by night"):
+    for fragment in ("'fine", "a link", "enough", "scrolled", "1400: the", "light: 'by night"):
         assert not any(fragment in defect for defect in defects), (fragment, defects)

@@ -14,7 +14,10 @@ from tests.support.browser import (
     find_low_contrast_text,
 )
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.cli.main import main
+from weaklink.harness.report import write_results_index
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.accepted_failures import list_new_signatures
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
@@ -27,6 +30,12 @@ PLANS: dict[str, dict[str, Any]] = {
         "workload": {"name": "register", "keys": 2, "round_robin_reads": True},
     },
     "transactions": {"system": {"name": "raft", "bug": "txn-reads-first"}, "workload": "append"},
+    "lost-writes": {
+        "system": {"name": "craq", "bug": "ack-early", "timeout": "1s"},
+        "workload": "set-full",
+        "nemesis": {"fault": "partition", "targets": "head", "at": "1s", "duration": "6s"},
+        "time_limit": "9s",
+    },
     "passing": {"system": "raft", "workload": "register"},
 }
 
@@ -51,9 +60,59 @@ def test_report_pages_have_no_layout_or_accessibility_defects(
     assert browser.find_problems(run_dir / "report.html") == []
     for width in VIEWPORT_WIDTHS:
         with browser.open(run_dir / "report.html", width) as page:
-            for tab in ("charts", "checks", "plan"):
+            for tab in ("timeline", "charts", "checks", "plan"):
                 page.click(f"[data-tab={tab}]")
                 assert find_layout_problems(page) == [], (width, tab)
                 if name == "register" and width == VIEWPORT_WIDTHS[0]:
                     assert find_low_contrast_text(page) == [], tab
             assert browser.errors == []
+
+
+@pytest.mark.slow
+def test_lost_writes_are_first_shown_by_the_plot_of_the_replicas(
+    browser: Browser, tmp_path: Path
+) -> None:
+    run_dir, _ = run_named_plan("lost-writes", tmp_path)
+    assert "(anomalies/replica-elements.png)" in (run_dir / "failure.md").read_text()
+    with browser.open(write_results_index(tmp_path)) as page:
+        plot = page.locator("img")  # Playwright rejects a second match.
+        assert plot.get_attribute("src").endswith("/replica-elements.png")
+        box = plot.bounding_box()
+        assert box["width"] >= 1000
+        assert box["y"] < 400
+        assert "partition [n1]" in page.inner_text(".cause")
+        plot.click()
+        first_plot = page.locator("#tab-charts img:visible").first
+        assert first_plot.get_attribute("src") == "anomalies/replica-elements.svg"
+    for width in VIEWPORT_WIDTHS:
+        with browser.open(tmp_path / "index.html", width) as page:
+            assert find_layout_problems(page) == [], width
+
+
+@pytest.mark.slow
+def test_page_of_an_accepted_failure_says_so_even_if_it_is_rendered_again(tmp_path: Path) -> None:
+    plan = load_plan({"name": "a", **SHORT_RUN_SETTINGS, **PLANS["register"]})
+    failed = run_plan(plan, RunOptions(results_dir=None))
+    reasons = dict.fromkeys(list_new_signatures(plan, failed.results), "Issue 7")
+    run_dir = run_plan(plan, RunOptions(results_dir=tmp_path, accepted_failures=reasons)).directory
+    assert run_dir
+    heading = 'class="headline accepted">Accepted (Issue 7): '
+    assert heading in (run_dir / "report.html").read_text()
+    (run_dir / "report.html").unlink()
+    main(["report", str(run_dir)])
+    assert heading in (run_dir / "report.html").read_text()
+
+
+@pytest.fixture
+def matrix_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.chdir(tmp_path)
+    Path("a.yaml").write_text("system: raft\nworkload: register\ntime_limit: 1s\nrate: 150\n")
+    dimensions = ["--matrix", "nodes=3,5", "--matrix", "system=craq,raft"]
+    assert main(["run", "a.yaml", "--jobs", "1", *dimensions]) == 0
+    (path,) = tmp_path.glob("results/matrices/*/report.html")
+    return path
+
+
+@pytest.mark.slow
+def test_page_of_a_matrix_is_readable_on_a_phone(matrix_page: Path, browser: Browser) -> None:
+    assert browser.find_problems(matrix_page) == []

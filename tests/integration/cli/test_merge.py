@@ -150,7 +150,8 @@ def test_verdict_on_every_pair_of_job_outcomes(monkeypatch: pytest.MonkeyPatch) 
         assert main(["merge", *jobs]) == (1 if "failed" in jobs else completeness_code), jobs
         assert main(["github"]) == completeness_code, jobs
         page = report.write_results_index(RESULTS).read_text()
-        assert {job for job in jobs if f"The job {job}" in page} == set(jobs) - {"passed"}
+        assert {job for job in jobs if f"The job {job}" in page} == missing
+        assert ('failed <b class="bad">failed</b>' in page) == ("failed" in jobs)
         shutil.rmtree(RESULTS)
 
 

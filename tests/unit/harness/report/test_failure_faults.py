@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from weaklink.harness.report.failure_faults import ReportedFault, select_nearest_faults
+from weaklink.harness.report.failure_faults import (
+    ReportedFault,
+    describe_trigger,
+    select_nearest_faults,
+)
 
 FAULTS = [ReportedFault(f"kill {n}", 10 * n, 10 * n + 2, "") for n in range(10)]
 
@@ -22,3 +26,19 @@ def test_faults_near_a_lost_write_are_preferred_to_those_before_the_final_read()
 def test_fault_that_is_still_active_is_kept_however_early_it_began() -> None:
     partition = ReportedFault("partition", -5, None, "")
     assert select([partition, *FAULTS], 95) == ["partition", "kill 7", "kill 8", "kill 9"]
+
+
+def test_cause_of_a_lost_write_is_the_fault_near_the_write() -> None:
+    cause = describe_trigger(FAULTS, [200, 19])
+    assert "`kill 2`, the nearest of the 10 faults" in cause
+
+
+def test_cause_names_all_faults_that_were_active() -> None:
+    partition = ReportedFault("partition", -5, None, "")
+    assert "`partition` and `kill 3`, the nearest" in describe_trigger(
+        [partition, *FAULTS[:4]], [31]
+    )
+
+
+def test_failure_without_a_fault_blames_none() -> None:
+    assert "before any fault" in describe_trigger([], [5])

@@ -15,6 +15,7 @@ from PIL import Image
 from tests.support.browser import Browser
 from weaklink.harness import report
 from weaklink.harness.store.campaign_stats import REVIEW_REASON, RunTally, SavedRunSummary
+from weaklink.harness.store.job_status import JobStatus, MergedJob
 from weaklink.harness.store.run_directory import FORMAT_VERSION, write_json
 
 
@@ -94,6 +95,79 @@ def test_only_a_failure_that_the_user_accepted_is_shown_as_accepted(
     page = report.write_results_index(tmp_path).read_text()
     assert f"Nothing new: 1 {state}" in page
     assert ("Accepted" in page) == (state == "accepted")
+
+
+def list_images(page: str) -> list[str]:
+    return [link for link in TableRowParser(page).links if link.endswith((".svg", ".png"))]
+
+
+def test_each_failure_has_one_graph_and_its_cause(tmp_path: Path) -> None:
+    for second, signature in enumerate(["stale", "stale", "lost"]):
+        run_dir = write_run(
+            tmp_path, signature, f"20270101T00000{second}", exit_code=1, signature=signature
+        )
+        add_report(run_dir)
+        write_json(run_dir / "failure.json", {"cause": f"`<kill>` made it {signature}."})
+    page = report.write_results_index(tmp_path).read_text()
+    assert [link.partition("/")[0] for link in list_images(page)] == ["stale", "lost"]
+    assert page.count("<code>&lt;kill&gt;</code> made it stale.") == 1
+
+
+@pytest.mark.parametrize(
+    ("check", "exit_code", "images"),
+    [("liveness", 1, ["rate.svg"]), ("limits", 1, ["latency.svg"]), ("stats", 2, [])],
+)
+def test_failure_without_an_anomaly_shows_its_details_and_a_chart_of_the_run(
+    tmp_path: Path, check: str, exit_code: int, images: list[str]
+) -> None:
+    run_dir = write_run(
+        tmp_path, "a", "20270101", exit_code=exit_code, signature="s", summary="Bad"
+    )
+    for name in ("report.html", "timeline.svg", "rate.svg", "latency.svg"):
+        (run_dir / name).touch()
+    write_json(run_dir / "failure.json", {"check": check, "details": "bad; n2 said why"})
+    page = report.write_results_index(tmp_path).read_text()
+    assert list_images(page) == [f"a/20270101/{name}" for name in images]
+    assert ">n2 said why<" in page
+
+
+@pytest.mark.parametrize("has_failure", [False, True])
+def test_page_points_to_the_output_of_a_job_only_if_it_shows_no_failure(
+    tmp_path: Path, has_failure: bool
+) -> None:
+    write_run(tmp_path, "a", "20270101")
+    if has_failure:
+        write_run(tmp_path, "b", "20270101", exit_code=1, signature="lost")
+    jobs = (MergedJob("one", exit_code=1), MergedJob("two", problem="left no results"))
+    status = JobStatus(has_results=True, merged_jobs=jobs)
+    page = report.write_results_index(tmp_path, job=status).read_text()
+    assert ("See its output" in page) != has_failure
+    assert 'one <b class="bad">failed</b>' in page
+    assert "The job two left no results" in page
+
+
+def test_failure_counts_as_failed_only_in_the_plan_that_does_not_accept_it(tmp_path: Path) -> None:
+    write_run(tmp_path, "a", "20270101", exit_code=1, signature="s", accepted_reason="Issue 7")
+    write_run(tmp_path, "b", "20270101", exit_code=1, signature="s")
+    rows = read_table(tmp_path, "plans").rows[1:]
+    assert [" ".join(row.split()) for row in rows] == ["b 1 failed", "a 1 accepted"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reason", ["", "Issue 7", REVIEW_REASON])
+def test_nothing_is_red_on_a_page_with_only_tolerated_failures(
+    browser: Browser, tmp_path: Path, reason: str
+) -> None:
+    for day in ("20270101", "20270102"):
+        add_report(
+            write_run(tmp_path, "a", day, exit_code=1, signature="s", accepted_reason=reason)
+        )
+    with browser.open(report.write_results_index(tmp_path)) as page:
+        colors = page.eval_on_selector_all(
+            "main *",
+            "all => all.map(e => getComputedStyle(e)).flatMap(s => [s.color, s.borderLeftColor])",
+        )
+    assert ("rgb(196, 30, 41)" in colors) == (not reason)
 
 
 def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: Path) -> None:
@@ -211,7 +285,7 @@ def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path)
         "<h1>Failures: 1 new, 1 regressed, 1 ongoing, 1 not seen, 1 not run, 1 resolved</h1>"
         in page
     )
-    assert page.index("&lt;jobs&gt; lost") < page.index('id="latest-runs"') < page.index("<table")
+    assert page.index("&lt;jobs&gt; lost") < page.index("<table")
     assert "<jobs>" not in page and "2 earlier sessions are omitted" in page
     for link in set(TableRowParser(page).links) - {"https://example.org/7"}:
         assert f'id="{link[1:]}"' in page or (tmp_path / unquote(link)).exists(), link
