@@ -42,7 +42,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import CLIENT_DIED, INVOKE, WATCH, Op, info
+from weaklink.harness.history.op import CLIENT_DIED, INVOKE, PAUSES_REPORT, WATCH, Op, info
 
 RECIPE_TIMER = "recipe"  # The inner client's timers keep their names.
 
@@ -89,7 +89,8 @@ class RecipeSleep(Struct, frozen=True, gc=False):
 class PauseClient(Struct, frozen=True, gc=False):
     """A step that suspends the recipe and the inner client for `duration` ns.
 
-    As with a paused process, messages and timers are delivered in order afterwards.
+    As with a paused process, messages and timers are delivered in order afterwards. The
+    operation's completion records the pause under `PAUSES_REPORT`.
     """
 
     duration: Nanos
@@ -136,6 +137,8 @@ class RecipeClient:
         self._deadline: Nanos = 0
         self._wake_at: Nanos = 0
         self._crashed = False
+        self._invoked_at: Nanos = 0
+        self._pauses: list[list[Nanos]] = []  # In the format of `PAUSES_REPORT`.
         self._paused_inputs: deque[tuple[NodeId | None, Any]] | None = None
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
@@ -157,6 +160,8 @@ class RecipeClient:
         assert self._op is None, f"{op.f} invoked while {self._op} is open"
         self._coroutine = self.run(op, now)
         self._op = op
+        self._invoked_at = now
+        self._pauses = []
         self._deadline = now + self.timeout
         self.now = now
         self.request_count = self.event_count = 0
@@ -250,6 +255,7 @@ class RecipeClient:
             return self._complete(info(self._op, CLIENT_DIED))
         if isinstance(step, PauseClient):
             self._paused_inputs = deque()
+            self._pauses.append([now - self._invoked_at, step.duration])
             return self._set_wake_timer(step.duration, now, now + step.duration)
         duration = step.timeout if isinstance(step, AwaitEvent) else step.delay
         return self._set_wake_timer(duration, now, self._deadline)
@@ -287,6 +293,8 @@ class RecipeClient:
         """End the current operation, and return the effects that report `op` as its completion."""
         assert self._op is not None
         op = replace(op, process=self._op.process)
+        if self._pauses:
+            op = replace(op, report={PAUSES_REPORT: self._pauses})
         self._op = self._coroutine = self._pending_step = None
         return (CancelTimer(RECIPE_TIMER), CompleteOp(op))
 

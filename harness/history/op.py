@@ -29,6 +29,9 @@ TRACE_F = "trace"  # The `f` of a smoke run's events whose value is a line of th
 SMOKE_RESULT_F = "smoke-result"  # Its value is a property's name, verdict, message and remedy.
 EVENT_LIMIT_F = "event-limit"  # The `f` of the event that records reaching `max_events`.
 CLIENT_DIED = "client died"  # The error of an operation during which a workload crashed its client.
+# The key in a completion's `report` that lists when a workload paused its client. Each pause is
+# `[time since the invocation, duration]`, in nanoseconds.
+PAUSES_REPORT = "pauses"
 NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
 ProcessId = int | str

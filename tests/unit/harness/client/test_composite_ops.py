@@ -148,6 +148,7 @@ def test_paused_client_receives_buffered_input_on_resume() -> None:
         isinstance(final_effects[0], RecordObservation)
         and find_completion(final_effects).value == 1
     )
+    assert find_completion(final_effects).report == {"pauses": [[0, 200]]}
 
 
 def test_pause_outlasts_the_timeout_and_completes_as_info() -> None:
