@@ -117,6 +117,11 @@ class Violation(Struct, frozen=True):
         return replace(self, message=f"{self.rule.name}: {self.message}")
 
 
+def add_note(violations: Iterable[Violation], note: str) -> list[Violation]:
+    """Return copies of violations whose plots also show `note`."""
+    return [replace(violation, notes=(*violation.notes, note)) for violation in violations]
+
+
 def location_fields(call: Call) -> dict[str, Any]:
     """Return the fields of a finding that locate an operation in its history."""
     return {
@@ -218,8 +223,13 @@ def with_remaining_count(
     The message ends with, for example, "(and 3 more keys)", where `count` is 3 and `plural` is
     "keys". A count of 0 adds nothing.
     """
-    suffix = f" (and {count:,} more {singular if count == 1 else plural})" if count else ""
+    suffix = remaining_suffix(count, singular, plural)
     return replace(result, message=result.anomalies[0].description + suffix)
+
+
+def remaining_suffix(count: int, singular: str, plural: str) -> str:
+    """Return a suffix such as " (and 3 more keys)", or "" if `count` is 0."""
+    return f" (and {count:,} more {singular if count == 1 else plural})" if count else ""
 
 
 def build_anomaly(
@@ -332,16 +342,6 @@ def name_calls(*calls: Call) -> list[str]:
     """Return the letter that the plot gives each call. Pass all calls of the counterexample."""
     names = name_operations(call.invoke.index for call in calls)
     return [names[call.invoke.index] for call in calls]
-
-
-def zxid_edge(first: Call, second: Call, kind: str = "order") -> DependencyEdge:
-    """Create a plot edge from an operation to one with a later ZooKeeper transaction ID (zxid).
-
-    The label shows both zxids. `kind` is the type of dependency, as in `DependencyEdge.kind`.
-    """
-    return make_edge(
-        first, second, kind, f"{format_zxid(first.position)}, then {format_zxid(second.position)}"
-    )
 
 
 def format_at_zxid(call: Call) -> str:

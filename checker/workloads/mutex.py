@@ -8,13 +8,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.checker.base.op_queries import as_int, index_max_before, running_max
-from weaklink.checker.base.violation import (
-    ConsistencyRule,
-    Violation,
-    format_process,
-    make_edge,
-    total_suffix,
-)
+from weaklink.checker.base.proof_builder import ProofBuilder
+from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.workloads.per_key_base import IndependentChecker, KeyResult
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -28,10 +23,12 @@ class LockHold(Struct, frozen=True):
     """A successful acquire, and the time until which its process certainly held the lock.
 
     If `end` is before `start`, the process held the lock at some unknown time between the two.
+    `release` is the release that the process invoked at `end`, if that is what ended the period.
     """
 
     acquire: Call
     end: Nanos
+    release: Call | None = None
 
     @property
     def start(self) -> Nanos:
@@ -96,7 +93,7 @@ class MutexChecker(IndependentChecker):
             if process in holding and (call.invoke.f != "work" or call.is_indeterminate):
                 acquire = holding.pop(process)
                 last = call if call.is_ok or not self._session_bound else acquire
-                holds.append(self._make_hold(acquire, last.invoke.time))
+                holds.append(self._make_hold(acquire, last.invoke.time, last))
             if call.invoke.f == "acquire" and call.is_ok:
                 holding[process] = call
         return holds + [
@@ -104,10 +101,15 @@ class MutexChecker(IndependentChecker):
             for acquire in holding.values()
         ]
 
-    def _make_hold(self, acquire: Call, end: Nanos) -> LockHold:
-        """Return the period in which `acquire` held the lock: until `end` or lease expiry."""
+    def _make_hold(self, acquire: Call, end: Nanos, last: Call | None = None) -> LockHold:
+        """Return the period in which `acquire` held the lock: until `end` or lease expiry.
+
+        `last` is the call that the process invoked at `end`, if any.
+        """
         lease_end = FOREVER if self._lease is None else acquire.invoke.time + self._lease
-        return LockHold(acquire, min(end, lease_end))
+        if lease_end < end:
+            return LockHold(acquire, lease_end)
+        return LockHold(acquire, end, last if last and last.invoke.f == "release" else None)
 
     def _explain_two_holders(self, first: LockHold, second: LockHold, count: int) -> Violation:
         """Build the violation for two processes that held the lock at the same time.
@@ -122,16 +124,58 @@ class MutexChecker(IndependentChecker):
         message += f"{held_for} and not released" + total_suffix(count, "times")
         if self._lease is None and not self._session_bound:
             message += ". If the lock expires, set its duration, such as `lease: 10s`"
-        edges = (
-            make_edge(first.acquire, second.acquire, "rt", "held the lock"),
-            make_edge(second.acquire, first.acquire, "order", "also held the lock"),
-        )
         rule = ConsistencyRule(
             FindingCode.TWO_LOCK_HOLDERS,
             "two holders",
-            "the lock was granted before its holder had released it",
+            "the lock was granted before its holder had released it (mutual exclusion)",
         )
-        return Violation(rule, message, second.acquire, (first.acquire,), edges)
+        proof = _prove_with_release(first, second) or _prove_without_release(first, second)
+        if self._lease is not None:
+            proof.notes.append(
+                f"Each holder's lease lasts for {format_duration(self._lease)} from the start of "
+                "its acquire."
+            )
+        return proof.build(rule, message)
+
+
+def _prove_with_release(first: LockHold, second: LockHold) -> ProofBuilder | None:
+    """Prove that `second` began before the release of `first`, or return None if none shows it."""
+    if first.release is None:
+        return None
+    if first.start < second.acquire.invoke.time:
+        proof = ProofBuilder(second.acquire, first.acquire, first.release)
+        evidence = [first.acquire]
+        reason = f"before {proof.name(second.acquire)} began"
+    elif second.release is not None:
+        proof = ProofBuilder(second.acquire, first.acquire, first.release, second.release)
+        evidence = [first.acquire, second.release]
+        reason = f"before the other client's release, {proof.name(second.release)}, began"
+    else:
+        return None
+    proof.add_real_time(second.acquire, first.release)
+    label = (
+        f"In {proof.name(first.acquire)}, {format_process(first.acquire)} got the lock {reason}. "
+        f"So {proof.name(second.acquire)} had to wait until it released the lock in "
+        f"{proof.name(first.release)}."
+    )
+    proof.add_edge(first.release, second.acquire, "required", label, evidence)
+    return proof
+
+
+def _prove_without_release(first: LockHold, second: LockHold) -> ProofBuilder:
+    """Prove that two holds overlap by stating that their releases had not begun."""
+    proof = ProofBuilder(second.acquire, first.acquire)
+    first_name = proof.name(first.acquire)
+    second_name = proof.name(second.acquire)
+    proof.notes.append(
+        f"The client of {first_name} had not begun to release the lock when {second_name} finished."
+    )
+    if first.start >= second.acquire.invoke.time:
+        proof.notes.append(
+            f"The client of {second_name} had not begun to release the lock when {first_name} "
+            "finished."
+        )
+    return proof
 
 
 def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Finding | None:
@@ -197,15 +241,19 @@ def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
         f"{format_process(earlier)} had got it "
     )
     message += f"with token {earlier.result}" + total_suffix(count, "such tokens")
-    edges = (
-        make_edge(earlier, call, "rt"),
-        make_edge(call, earlier, "order", "its token is no higher"),
-    )
-    headline = f"the lock gave out the fencing token {call.result} after {earlier.result}"
-    return Violation(
-        ConsistencyRule(FindingCode.TOKEN_NOT_INCREASING, "old token", headline),
-        message,
-        call,
-        (earlier,),
-        edges,
-    )
+    proof = ProofBuilder(call, earlier)
+    if call.result == earlier.result:
+        headline = f"two lock holders were given the same number, {call.result} (fencing token)"
+    else:
+        headline = (
+            f"a lock holder was given the number {call.result} after {earlier.result} "
+            "(fencing token)"
+        )
+        proof.add_real_time(earlier, call)
+        label = (
+            f"Each holder must get a higher token than the one before. {proof.name(call)} got "
+            f"{call.result}, which is lower than {proof.name(earlier)}'s {earlier.result}."
+        )
+        proof.add_edge(call, earlier, "required", label)
+    rule = ConsistencyRule(FindingCode.TOKEN_NOT_INCREASING, "old token", headline)
+    return proof.build(rule, message)

@@ -36,9 +36,8 @@ from weaklink.checker.base.violation import (
     MAX_PLOTTED_VIOLATIONS,
     ConsistencyRule,
     Violation,
-    make_edge,
+    remaining_suffix,
     result_from_violations,
-    with_remaining_count,
 )
 from weaklink.checker.zookeeper.committed_log import CommittedLog
 from weaklink.checker.zookeeper.consistency_levels import ZXID_REUSED, add_consistency_levels
@@ -53,6 +52,7 @@ from weaklink.checker.zookeeper.request import (
     last_completion_line,
     prepare_for_plot,
 )
+from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.session_expiry import find_early_expirations
 from weaklink.checker.zookeeper.tree_model import ReplayTree
 from weaklink.checker.zookeeper.watch import ZooKeeperWatchChecker
@@ -60,6 +60,7 @@ from weaklink.checker.zookeeper.write_matching import (
     ZooKeeperHistoryIndex,
     check_log_consistency,
     check_writes_against_log,
+    group_by_session,
 )
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.gc_paused import gc_paused
@@ -80,43 +81,49 @@ LOG_CLAUSES = ("Z7", "Z8", "Z9")
 WRITES_REORDERED = ConsistencyRule(
     FindingCode.WRITES_REORDERED,
     "write reordered",
-    "two writes took effect in the wrong order",
+    "two writes took effect in the wrong order (linearizable writes)",
     "Z1",
 )
 STALE_SYNC = ConsistencyRule(
-    FindingCode.STALE_SYNC, "stale sync", "a sync missed a write that had been acknowledged", "Z1"
+    FindingCode.STALE_SYNC,
+    "stale sync",
+    "a request to catch up missed a write that had been confirmed (stale sync)",
+    "Z1",
 )
 SESSION_WRITES_REORDERED = ConsistencyRule(
     FindingCode.SESSION_WRITES_REORDERED,
     "write reordered in its session",
-    "a session's writes took effect out of order",
+    "a client's writes took effect out of order (FIFO client order)",
     "Z2",
 )
 OWN_WRITE_MISSED = ConsistencyRule(
-    FindingCode.OWN_WRITE_MISSED, "missed its own write", "a client did not see its own write", "Z2"
+    FindingCode.OWN_WRITE_MISSED,
+    "missed its own write",
+    "a client did not see its own write (read your writes)",
+    "Z2",
 )
 NON_MONOTONIC_READ = ConsistencyRule(
     FindingCode.NON_MONOTONIC_READ,
     "read moved back",
-    "a client read older data than it had already seen",
+    "a client read older data than it had already seen (monotonic reads)",
     "Z2",
 )
 NON_MONOTONIC_SYNC = ConsistencyRule(
     FindingCode.NON_MONOTONIC_SYNC,
     "sync moved back",
-    "a sync confirmed older data than its client had already seen",
+    "a sync confirmed older data than its client had already seen (stale sync)",
     "Z2",
 )
 FUTURE_READ = ConsistencyRule(
     FindingCode.FUTURE_VALUE,
     "write seen before it was called",
-    "a client saw a write before it was invoked",
+    "a client saw a write that had not yet begun (future read)",
     "Z4",
 )
 STALE_READ_AFTER_SYNC = ConsistencyRule(
     FindingCode.STALE_READ_AFTER_SYNC,
     "stale after sync",
-    "a client read stale data after a sync",
+    "a client read old data, though it had asked to catch up first (stale read after sync)",
     "Z5",
 )
 
@@ -193,17 +200,17 @@ def _check_by_zxid(
         "violations": count_sorted(violation.rule.clause for violation in violations),
         "names": count_sorted(violation.rule.name for violation in violations),
     }
-    plotted = [
-        prepare_for_plot(violation, index.requests)
-        for violation in _select_for_plotting(violations)
-    ]
+    plotted = [prepare_for_plot(violation) for violation in _select_for_plotting(violations)]
     result = result_from_violations(index.history, plotted, data, unknown_reason)
     if not plotted:
         return result
     result = replace(
         result, findings=tuple(violation.finding for violation in _first_of_each_rule(violations))
     )
-    return with_remaining_count(result, len(violations) - 1, "violation", "violations")
+    # Only a violation that involves a request is plotted, and only then are its faults named.
+    description = result.anomalies[0].description if plotted[0].culprit else plotted[0].message
+    suffix = remaining_suffix(len(violations) - 1, "violation", "violations")
+    return replace(result, message=description + suffix)
 
 
 def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -> dict[str, str]:
@@ -232,7 +239,7 @@ def _violation_sort_key(violation: Violation) -> tuple[int, int]:
 
 
 def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
-    return [group[0] for group in group_by(violations, lambda v: v.rule).values()]
+    return [group[0] for group in group_by(violations, lambda v: v.rule.name).values()]
 
 
 def _select_for_plotting(violations: Sequence[Violation]) -> list[Violation]:
@@ -257,33 +264,16 @@ def check_ordering(
     yield from _find_reused_zxids(index.writes)
     yield from _check_real_time_order(index, last_write)
     yield from _find_future_reads(index)
-    for chain in _group_by_session(index):
-        yield from _check_session_order(
-            chain, last_write, session_zxids.get(chain[0].session or "", 0)
-        )
+    for chain in group_by_session(index):
+        session_zxid = session_zxids.get(chain[0].session or "", 0)
+        for req in chain:
+            if call_zxid(req) < session_zxid:
+                yield _explain_older_than_session(index, req, session_zxid)
+        yield from _check_session_order(chain, last_write)
 
 
 # Returns the write with the highest zxid among those that completed before a call was invoked.
 LastWriteLookup = Callable[[ZooKeeperCall], ZooKeeperCall | None]
-REAL_TIME_EDGE = "rt", "returned before it was called"
-SESSION_EDGE = "session", "comes before it in the session"
-
-
-def _group_by_session(index: ZooKeeperHistoryIndex) -> list[list[ZooKeeperCall]]:
-    """Return one list of requests per ZooKeeper session, each in the order of sending.
-
-    Only requests with a zxid are included. Requests without a sequence number are grouped by both
-    session and process, because only the order within a process is known.
-
-    If the history records session IDs, requests without one are omitted, because their process may
-    have switched sessions.
-    """
-    has_sessions = any(req.session is not None for req in index.requests)
-    with_zxid = (req for req in index.with_zxid if req.session is not None or not has_sessions)
-    chains = group_by(
-        with_zxid, lambda req: (req.session, req.invoke.process) if req.seq is None else req.session
-    )
-    return [sorted(chain, key=lambda req: req.seq or 0) for chain in chains.values()]
 
 
 def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
@@ -296,13 +286,8 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
                 f"{format_request_origin(first)} and {format_request_origin(second)} were both "
                 f"given zxid {shared}, but each write must have a unique zxid"
             )
-            edges = [
-                make_edge(first, second, "ww", f"both at zxid {shared}"),
-                make_edge(second, first, "ww", f"both at zxid {shared}"),
-            ]
-            yield Violation(
-                ZXID_REUSED, message, second, (first,), edges, last_completion_line(second, first)
-            )
+            proof = RequestProof(second, first)
+            yield proof.build(ZXID_REUSED, message, detected_at=last_completion_line(second, first))
 
 
 def _check_real_time_order(
@@ -352,11 +337,10 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
             f"{format_request_origin(first)} "
         )
         message += f"at zxid {first_at}, though that request {ended} {gap} this write was called"
-    edges = (
-        make_edge(first, later, *REAL_TIME_EDGE),
-        make_edge(later, first, "zxid", f"{later_at} is {relation} {first_at}"),
-    )
-    return Violation(rule, message, later, (first,), edges, last_completion_line(later, first))
+    proof = RequestProof(later, first)
+    proof.add_real_time(first, later)
+    proof.add_zxid_order(later, first)
+    return proof.build(rule, message, detected_at=last_completion_line(later, first))
 
 
 def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
@@ -374,28 +358,23 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
                 f"{format_request_origin(req)} was answered from {source}, but the reply arrived "
                 f"{gap} before that write was called"
             )
-            edges = (
-                make_edge(req, write, *REAL_TIME_EDGE),
-                make_edge(write, req, "wr", f"is part of {read_at}"),
-            )
-            yield Violation(
-                FUTURE_READ, message, req, (write,), edges, last_completion_line(req, write)
-            )
+            proof = RequestProof(req, write)
+            proof.add_real_time(req, write)
+            proof.add_zxid_order(write, req)
+            yield proof.build(FUTURE_READ, message, detected_at=last_completion_line(req, write))
 
 
 def _check_session_order(
-    chain: Sequence[ZooKeeperCall], last_write: LastWriteLookup, session_zxid: int
+    chain: Sequence[ZooKeeperCall], last_write: LastWriteLookup
 ) -> Iterator[Violation]:
     """Yield a violation for each request of a ZooKeeper session whose zxid is too old.
 
-    A request's zxid must not be older than the session's creation, or than an earlier request of
-    the session. After a sync, it must also include every write that had returned before the sync
-    was invoked.
+    A request's zxid must not be older than that of an earlier request of the session. After a sync,
+    it must also include every write that had returned before the sync was invoked.
 
     Args:
         chain: The session's requests, in order.
         last_write: Returns the newest write that had returned before a given sync was invoked.
-        session_zxid: The zxid at which the session was created.
     """
     highest: ZooKeeperCall | None = None  # The request with the highest zxid so far.
     newest_non_sync: ZooKeeperCall | None = None  # The same, excluding syncs.
@@ -403,8 +382,6 @@ def _check_session_order(
     synced_write: ZooKeeperCall | None = None  # That write.
     for req in chain:
         position = call_zxid(req)
-        if position < session_zxid:
-            yield _explain_older_than_session(req, session_zxid)
         if sync and synced_write and req.kind != SYNC and position < call_zxid(synced_write):
             yield _explain_stale_read(req, sync, synced_write)
             # Also report a violation of session order, which does not depend on real time.
@@ -431,7 +408,9 @@ def _operation_class(req: ZooKeeperCall) -> str:
     return "read" if req.kind == READ else "write"
 
 
-def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violation:
+def _explain_older_than_session(
+    index: ZooKeeperHistoryIndex, req: ZooKeeperCall, session_zxid: int
+) -> Violation:
     """Build the violation for a reply whose zxid is older than the creation of its session."""
     message = (
         f"{format_request_origin(req)} was answered from zxid {format_zxid(req.position)}, but "
@@ -442,12 +421,23 @@ def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violat
     rule = ConsistencyRule(
         FindingCode.STATE_OLDER_THAN_SESSION,
         f"{op_class} older than its session",
-        f"a {subject} from before its session began",
+        f"a {subject} from before its session began (stale {op_class})",
         "Z2",
     )
-    return Violation(
-        rule, f"{message}zxid {format_zxid(session_zxid)}", req, fields={"operation": op_class}
-    )
+    proof = RequestProof(req)
+    opened = index.find_session_event(req.session, "opened")
+    if opened and opened.position == session_zxid:
+        label = f"{proof.name(req)} was sent in this session, so the session was opened first."
+        proof.add_edge(opened, req, "process", label)
+        label = (
+            f"{proof.name(req)} was answered at zxid {format_zxid(req.position)}. Its session was "
+            f"opened later, at {proof.cite_event(opened)}."
+        )
+        proof.add_edge(req, opened, "zxid", label)
+    else:
+        proof.notes += index.log.format_entries(session_zxid)
+    message += f"zxid {format_zxid(session_zxid)}"
+    return proof.build(rule, message, fields={"operation": op_class})
 
 
 def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
@@ -478,11 +468,15 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
         f"sync in the same session, and {format_request_origin(write)} had been answered at the "
         f"later zxid {write_at}, {gap} before that sync was called"
     )
-    missed = make_edge(req, write, "rw", f"saw only {read_at}, which is before {write_at}")
-    edges = make_edge(write, sync, *REAL_TIME_EDGE), make_edge(sync, req, *SESSION_EDGE), missed
-    return Violation(
-        STALE_READ_AFTER_SYNC, message, req, (write, sync), edges, last_completion_line(req, sync)
+    proof = RequestProof(req, write, sync)
+    label = (
+        f"{proof.name(write)} finished before {proof.name(sync)} began. Each sync makes the "
+        "client's server catch up with all finished writes."
     )
+    proof.add_edge(write, sync, "rt", label)
+    proof.add_session_order(sync, req)
+    proof.add_zxid_order(req, write)
+    return proof.build(STALE_READ_AFTER_SYNC, message, detected_at=last_completion_line(req, sync))
 
 
 def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violation:
@@ -502,19 +496,26 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
         message = f"{format_request_origin(req)} was committed at zxid {at}, {contrast}"
     else:
         rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
+        if req.kind == READ and newest.kind == SYNC:
+            headline = "a client read older data than its sync had promised (stale read after sync)"
+            rule = replace(rule, headline=headline)
         message = f"{format_request_origin(req)} was answered from zxid {at}, {contrast}"
         if req.node is not None and newest.node is not None and req.node != newest.node:
-            headline = f"{rule.headline} after it moved to another server"
+            headline = f"on another server, {rule.headline}"
             rule = ConsistencyRule(
                 FindingCode.NON_MONOTONIC_AFTER_MOVE, f"{rule.name} after a move", headline, "Z6"
             )
         elif req.kind == READ and newest.kind == WRITE:
             rule = OWN_WRITE_MISSED
-    edges = (
-        make_edge(newest, req, *SESSION_EDGE),
-        make_edge(req, newest, "rw", f"{at} is before {newest_at}"),
-    )
-    fields = {"operation": _operation_class(req)}
-    return Violation(
-        rule, message, req, (newest,), edges, last_completion_line(req, newest), fields=fields
+    proof = RequestProof(req, newest)
+    if req.position == newest.position and newest.kind == WRITE:
+        proof.note_shared_position(newest, req)
+    else:
+        proof.add_session_order(newest, req)
+        proof.add_zxid_order(req, newest)
+    return proof.build(
+        rule,
+        message,
+        detected_at=last_completion_line(req, newest),
+        fields={"operation": _operation_class(req)},
     )

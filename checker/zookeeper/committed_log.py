@@ -60,7 +60,7 @@ class CommittedEntry(Struct, frozen=True, gc=False):
 
     @property
     def description(self) -> str:
-        """The entry as text, such as "setData /a 5 -1, of session 3"."""
+        """The entry as text, such as "setData /a 5 -1, request 7 of session 3"."""
         parts = self.value if is_list(self.value) else [self.value]
         if self.type == "multi":
             args = ", ".join(" ".join(str(part) for part in sub_op[:2]) for sub_op in parts)
@@ -68,7 +68,12 @@ class CommittedEntry(Struct, frozen=True, gc=False):
             args = " ".join(f"{name} {value}" for name, value in self.value.items())
         else:
             args = " ".join(str(part) for part in parts if part not in (None, ""))
-        session_text = "" if self.session in (None, self.value) else f", of session {self.session}"
+        session_text = ""
+        if self.session not in (None, self.value):
+            request = f"request {self.seq} " if self.seq else ""
+            session_text = f", {request}of session {self.session}"
+        if self.expired is True:
+            session_text += ", which had expired"
         error = f", rejected: {error_code(self.error)}" if self.error is not None else ""
         return f"{self.type} {args}".strip() + session_text + error
 
@@ -153,9 +158,9 @@ class CommittedLog:
         return self._by_request.get((session, seq))
 
     def format_entries(self, *zxids: int) -> list[str]:
-        """Describe the entry at each zxid, such as "log at zxid 1:35: setData /a 5"."""
+        """Describe the entry at each zxid, such as "The log at zxid 1:35: setData /a 5"."""
         return [
-            f"log at zxid {format_zxid(z)}: {self._describe_position(z)}"
+            f"The log at zxid {format_zxid(z)}: {self._describe_position(z)}"
             for z in zxids
             if self.entries
         ]
@@ -163,6 +168,8 @@ class CommittedLog:
     def _describe_position(self, position: int) -> str:
         """Describe the log entry with the zxid `position`, or why the log does not have it."""
         entry = self._by_index.get(position & ZXID_INDEX_MASK)
+        if entry is None and self.is_superseded(position):
+            entry = self.entries[-1]
         if entry is None:
             return "not held by any node"
         if entry.position != position:

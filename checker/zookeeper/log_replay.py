@@ -13,12 +13,13 @@ explains it.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import cached_property
 from operator import itemgetter
 from typing import Any
 
-from weaklink.checker.base.op_queries import call_zxid, index_max_before
-from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.base.op_queries import as_int, call_zxid, index_max_before, is_list
+from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.committed_log import ZXID_INDEX_MASK, CommittedEntry
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference, created_path, zip_sub_op_results
@@ -31,7 +32,11 @@ from weaklink.checker.zookeeper.request import (
     format_request_origin,
     last_completion_line,
 )
+from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import (
+    CHILD,
+    CREATED,
+    DATA_EVENTS,
     ModelZnode,
     ReplayTree,
     create_flags,
@@ -43,10 +48,10 @@ from weaklink.checker.zookeeper.tree_model import (
     update_paths,
 )
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, matches_entry
-from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.op import error_code
+from weaklink.harness.history.values import value_key
 
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
@@ -54,41 +59,44 @@ MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
 REPLY_DIFFERS = ConsistencyRule(
     FindingCode.REPLY_DIFFERS_FROM_LOG,
     "reply differs from the state",
-    "a reply does not match the committed log",
+    "a reply contradicts the changes that the servers had made (committed log)",
     "Z3",
 )
 UNCOMMITTED_READ = ConsistencyRule(
     FindingCode.UNCOMMITTED_READ,
     "state never committed",
-    "a client read data that was never committed",
+    "a client read data that the servers did not keep (dirty read)",
     "Z7",
 )
 REQUEST_AFTER_SESSION_END = ConsistencyRule(
     FindingCode.REQUEST_AFTER_SESSION_END,
     "request after its session's end",
-    "a request was served after its session had ended",
+    "a request was served after its client's session had ended (expired session)",
     "Z9",
 )
 EPHEMERAL_OUTLIVED_SESSION = ConsistencyRule(
     FindingCode.EPHEMERAL_OUTLIVED_SESSION,
     "ephemeral outlived its session",
-    "an ephemeral znode outlived its session",
+    "a temporary entry outlived the session that owned it (ephemeral znode)",
     "Z9",
 )
 SEQUENCE_NUMBER_WRONG = ConsistencyRule(
     FindingCode.SEQUENCE_NUMBER_WRONG,
     "sequence number wrong",
-    "a sequential znode got the wrong number",
+    "a numbered entry got the wrong number (sequential znode)",
     "Z10",
 )
 SEQUENCE_NUMBER_REUSED = ConsistencyRule(
     FindingCode.SEQUENCE_NUMBER_REUSED,
     "sequence number reused",
-    "two sequential znodes got the same number",
+    "two numbered entries got the same number (sequential znode)",
     "Z10",
 )
 MULTI_NOT_ATOMIC = ConsistencyRule(
-    FindingCode.MULTI_NOT_ATOMIC, "torn multi", "only a part of a multi took effect", "Z11"
+    FindingCode.MULTI_NOT_ATOMIC,
+    "torn multi",
+    "only a part of a transaction took effect (atomic multi)",
+    "Z11",
 )
 
 
@@ -103,6 +111,7 @@ class LogReplayChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
+        self._index = index
         self._with_zxid = index.with_zxid
         self._log = index.log
         self._write_by_zxid = index.write_by_zxid
@@ -113,6 +122,7 @@ class LogReplayChecker:
         self._multis: dict[int, CommittedEntry] = {}  # By zxid, including rejected ones.
         # For each path, the zxid of the last rejected multi that named it.
         self._rejected_multi_by_path: dict[str, int] = {}
+        self._has_adopted_path = False  # Whether the replay has followed a wrong sequence number.
         self._uncommitted: set[int] = set()  # Uncommitted zxids that are already reported.
         self._last_by_session = {
             req.session: req for req in index.requests if req.session is not None
@@ -142,9 +152,8 @@ class LogReplayChecker:
                 message = _format_after_session_end(
                     f"{format_request_origin(req)} was answered from", call_zxid(req), ended
                 )
-                yield Violation(
-                    REQUEST_AFTER_SESSION_END, message, req, notes=self._log.format_entries(ended)
-                )
+                proof = self._prove_after_session_end(req, ended)
+                yield proof.build(REQUEST_AFTER_SESSION_END, message)
 
     def _iter_updates(self) -> Iterator[CommittedEntry]:
         """Yield the updates to replay: those in the log, then the writes that only clients saw.
@@ -198,6 +207,7 @@ class LogReplayChecker:
     def _adopt_created_path(self, entry: CommittedEntry, actual: str | None, expected: str) -> None:
         """Move a new znode to the path in the reply, so that later requests can find it there."""
         if actual and actual != expected and is_valid_path(actual):
+            self._has_adopted_path = True
             self._tree.force_create(actual, self._tree.znodes[expected])
             self._tree.remove_subtree(expected)
             self._tree.last_modified[actual] = entry.position, entry.type
@@ -216,7 +226,9 @@ class LogReplayChecker:
                     f"{format_request_origin(req)} was answered from zxid "
                     f"{format_zxid(position)}, which is not in the log"
                 )
-                yield Violation(UNCOMMITTED_READ, message, req)
+                proof = RequestProof(req)
+                proof.notes += self._log.format_entries(position)
+                yield proof.build(UNCOMMITTED_READ, message)
             return
         self._uncertain.advance_to(self._log.order_index(position))
         if path is not None and not self._uncertain.is_uncertain(path):
@@ -240,10 +252,31 @@ class LogReplayChecker:
             f"{update} of session {entry.session}" if req is None else format_request_origin(req)
         )
         message = _format_after_session_end(f"{subject} was applied at", entry.position, close_zxid)
-        culprit = req or self._last_by_session.get(entry.session or "")
-        line = last_completion_line(culprit) if culprit else 0
-        notes = self._log.format_entries(close_zxid, entry.position)
-        return Violation(REQUEST_AFTER_SESSION_END, message, culprit, detected_at=line, notes=notes)
+        last = req or self._last_by_session.get(entry.session or "")
+        proof = self._prove_after_session_end(req, close_zxid)
+        line = last_completion_line(last) if last else 0
+        return proof.build(REQUEST_AFTER_SESSION_END, message, detected_at=line)
+
+    def _prove_after_session_end(self, req: ZooKeeperCall | None, close_zxid: int) -> RequestProof:
+        """Prove that `req` was served at or after `close_zxid`, where its session had ended."""
+        if req is None:
+            return RequestProof(None)
+        close = self._write_by_zxid.get(close_zxid)
+        if close and close.f == "close" and (req.kind == READ or call_zxid(req) > close_zxid):
+            proof = RequestProof(req, close)
+            proof.add_zxid_order(close, req)
+            label = (
+                f"{proof.name(close)} closed the session of {proof.name(req)}. Only an open "
+                "session may be served."
+            )
+            proof.add_edge(req, close, "required", label)
+            return proof
+        proof = RequestProof(req)
+        proof.notes.append(f"{proof.name(req)} belongs to session {req.session}.")
+        proof.notes += self._log.format_entries(close_zxid)
+        if event := self._index.find_session_event(req.session, "expired"):
+            proof.events.append(event)
+        return proof
 
     # Explaining differences.
 
@@ -270,10 +303,9 @@ class LogReplayChecker:
         position = call_zxid(req)
         touched = self._tree.last_modified
         changed = [touched[path][0] for path in difference.paths if path in touched]
-        cited = {zxid for zxid in changed if self._log.entry_at(zxid)}
         rule = REPLY_DIFFERS
         reason = ""
-        causes = [*changed, *difference.zxids]
+        causes = self._find_last_changes(req, difference)
 
         if difference.kind == reply_diff.SEQUENCE_NUMBER:
             rule = SEQUENCE_NUMBER_WRONG
@@ -285,13 +317,12 @@ class LogReplayChecker:
                 reason = f": {created} had already been created at zxid {format_zxid(created_at)}"
         elif path := self._find_outlived_ephemeral(difference):
             rule = EPHEMERAL_OUTLIVED_SESSION
-            causes = list(difference.zxids[:1]) if req.path == path else []
+            causes = [self._find_last_change(path, (CREATED,)), touched[path][0]]
             ended = format_zxid(touched[path][0])
             reason = f": {path} was ephemeral, and its session had ended at zxid {ended}"
         elif multi := self._find_partial_multi(req, difference):
             rule = MULTI_NOT_ATOMIC
-            cited = {multi.position}
-            causes = [multi.position] if self._find_request(multi) else []
+            causes = [multi.position]
             status = "must be atomic" if multi.error is None else "had been rejected"
             reason = (
                 f": the multi at zxid {format_zxid(multi.position)}, which {status}, was partly "
@@ -300,24 +331,134 @@ class LogReplayChecker:
         elif (last := max(changed, default=0)) not in (0, position):
             reason = f"; the znode had last changed at zxid {format_zxid(last)}"
 
-        writes = map(self._write_by_zxid.get, dict.fromkeys(causes))
-        related = [cause for cause in writes if cause and cause is not req][:MAX_SHOWN_CAUSES]
+        source, origin = self._trace_value(req, difference)
         where = "as of its own zxid" if req.kind == WRITE else "as of zxid"
         message = (
             f"{format_request_origin(req)} {difference.message} {where} "
-            f"{format_zxid(position)}{reason}"
+            f"{format_zxid(position)}{reason}{origin}"
         )
-        notes = self._log.format_entries(
-            *sorted(cited | {position} if req.kind == WRITE else cited)
+        proof = self._prove_difference(req, causes, source)
+        if not proof.has_cycle:
+            for path in _select_paths(difference)[:MAX_SHOWN_CAUSES]:
+                proof.notes.append(self._describe_znode(path, req, difference))
+        return proof.build(rule, message)
+
+    def _describe_znode(self, path: str, req: ZooKeeperCall, difference: ReplyDifference) -> str:
+        """Describe the state that `req` should have found at `path`."""
+        is_about_children = difference.kind == reply_diff.CHILDREN and len(difference.paths) == 1
+        if difference.kind == reply_diff.SEQUENCE_NUMBER:
+            path, _ = split_path(path)
+            is_about_children = True
+        znode = self._tree.znodes.get(path)
+        if req.kind == WRITE:  # The replay has already applied it.
+            changes = self._tree.last_changes
+            znode = next((previous for changed, _, previous in changes if changed == path), znode)
+
+        if znode is None:
+            state = "does not exist"
+        elif is_about_children:
+            state = (
+                f"has had {znode.cversion} changes to its children (cversion), of which "
+                f"{znode.children_created} were creations"
+            )
+        else:
+            state = f"holds {format_value(znode.data)}, at version {znode.version}"
+        end = "until just before" if req.kind == WRITE else "through"
+        replay = f"a correct replay of the log {end} zxid {format_zxid(req.position)}"
+        if self._has_adopted_path:
+            replay += ", but with the wrong numbers that the servers gave earlier znodes"
+        return f"After {replay}, {path} {state}."
+
+    def _prove_difference(
+        self, req: ZooKeeperCall, causes: Sequence[int], source: ZooKeeperCall | None
+    ) -> RequestProof:
+        """Show a wrong reply with the updates that it contradicts.
+
+        Args:
+            req: The request that got the reply.
+            causes: The zxids of the updates. One that no request made is quoted from the log.
+            source: The write of the value that the reply wrongly contains, if that is known.
+        """
+        shown = [zxid for zxid in dict.fromkeys(causes) if zxid][:MAX_SHOWN_CAUSES]
+        writes = [self._write_by_zxid[zxid] for zxid in shown if zxid in self._write_by_zxid]
+        modified = _find_modification_zxid(req)
+        if len(shown) == 1 and writes and modified and _overwrote(writes[0], req, modified):
+            proof = RequestProof(req, writes[0])
+            proof.add_zxid_order(writes[0], req)
+            label = (
+                f"{proof.name(writes[0])} changed {req.path}, but {proof.name(req)} returned the "
+                f"older version from zxid {format_zxid(modified)}."
+            )
+            proof.add_edge(req, writes[0], "rw", label)
+            return proof
+        proof = RequestProof(req, *writes, source)
+        proof.notes += self._log.format_entries(
+            *(zxid for zxid in shown if zxid not in self._write_by_zxid)
         )
-        return Violation(
-            rule,
-            message,
-            req,
-            related,
-            [_make_cause_edge(cause, req) for cause in related],
-            notes=notes,
-        )
+        return proof
+
+    def _find_last_changes(self, req: ZooKeeperCall, difference: ReplyDifference) -> list[int]:
+        """Return the zxids of the last updates before `req` to what `difference` is about."""
+        kinds: tuple[str, ...] = DATA_EVENTS
+        if difference.kind == reply_diff.CHILDREN and len(difference.paths) == 1:
+            kinds = (*DATA_EVENTS, CHILD)
+        own_zxid = req.position if req.kind == WRITE else None
+        return [self._find_last_change(path, kinds, own_zxid) for path in _select_paths(difference)]
+
+    def _find_last_change(
+        self, path: str, kinds: Sequence[str], ignored_zxid: int | None = None
+    ) -> int:
+        """Return the zxid of the last replayed change to `path` of one of these kinds, or 0."""
+        changes = self._tree.changes.get(path, [])
+        last_modified, _ = self._tree.last_modified.get(path, (0, ""))
+        if last_modified > (changes[-1][0] if changes else 0):  # It was adopted from a reply.
+            return 0 if last_modified == ignored_zxid else last_modified
+        for zxid, kind in reversed(changes):
+            if kind in kinds and zxid != ignored_zxid:
+                return zxid
+        return 0
+
+    def _trace_value(
+        self, req: ZooKeeperCall, difference: ReplyDifference
+    ) -> tuple[ZooKeeperCall | None, str]:
+        """Return the only write of the data that a read wrongly saw, and a clause that names it."""
+        if difference.kind != reply_diff.DATA:
+            return None, ""
+        value = req.result[0] if req.f == "getData" else req.observed_value
+        writers = self._writers_by_value.get(value_key(value), ())
+        if value is None or len(writers) != 1:
+            return None, ""
+        write, path = writers[0]
+        origin = f"; {format_value(value)} comes from "
+        if path != req.path:
+            origin += f"another znode, {path}"
+        elif write.is_failed:
+            origin += "a write that was rejected"
+        elif call_zxid(write) > call_zxid(req):
+            origin += f"a later write, at zxid {format_zxid(write.position)}"
+        elif write.position is None:
+            origin += "a write that got no reply"
+        else:
+            origin += f"an earlier write, at zxid {format_zxid(write.position)}"
+        return write, origin
+
+    @cached_property
+    def _writers_by_value(self) -> dict[Hashable, list[tuple[ZooKeeperCall, str]]]:
+        """The requests that tried to write each value, with the path of their znode."""
+        placed = {req.invoke_line: req for req in self._index.writes}
+        writers: dict[Hashable, list[tuple[ZooKeeperCall, str]]] = {}
+        for req in self._index.requests:
+            if req.kind != WRITE:
+                continue
+            for type_, args, result in zip_sub_op_results(*req.update, req.result):
+                if type_ not in ("create", "setData", "put"):
+                    continue
+                path = args[0]
+                if type_ == "create" and req.is_ok:  # A sequential znode's name is in the reply.
+                    path = created_path(result) or path
+                write = placed.get(req.invoke_line, req)
+                writers.setdefault(value_key(args[1]), []).append((write, path))
+        return writers
 
     def _find_outlived_ephemeral(self, difference: ReplyDifference) -> str | None:
         """Return the path of an ephemeral znode that a reply shows after its session had ended.
@@ -374,18 +515,25 @@ def _format_after_session_end(subject: str, position: int, close_zxid: int) -> s
     )
 
 
-def _make_cause_edge(cause: ZooKeeperCall, req: ZooKeeperCall) -> DependencyEdge:
-    """Return the plot edge from the write `cause` to the request `req`.
+def _select_paths(difference: ReplyDifference) -> list[str]:
+    """Return the paths that a difference's message is about. Of a listing, that is one child."""
+    if difference.kind == reply_diff.CHILDREN and len(difference.paths) > 1:
+        return [difference.paths[1]]
+    return list(dict.fromkeys(difference.paths))
 
-    The reply to `req` contradicts that write. The edge's label compares the zxids of the two calls.
-    """
-    cause_at = format_zxid(cause.position)
-    position = format_zxid(req.position)
-    if call_zxid(cause) > call_zxid(req):
-        return make_edge(cause, req, "wr", f"{cause_at} is after {position}")
-    return make_edge(
-        cause, req, "zxid" if req.kind == WRITE else "wr", f"{cause_at} is part of {position}"
-    )
+
+def _find_modification_zxid(req: ZooKeeperCall) -> int | None:
+    """Return the zxid at which a read's reply says that its znode's data last changed, or None."""
+    if req.kind != READ or req.f not in ("exists", "getData", "getChildren"):
+        return None
+    stat = req.result[1] if is_list(req.result, 2) else req.result
+    return as_int(stat.get("mzxid")) if isinstance(stat, dict) else None
+
+
+def _overwrote(write: ZooKeeperCall, read: ZooKeeperCall, modified: int) -> bool:
+    """Return whether `write` changed the znode that `read` read, after the zxid `modified`."""
+    paths = [args[0] for type_, args in list_sub_ops(*write.update) if type_ != "check"]
+    return write.is_ok and read.path in paths and modified < call_zxid(write) <= call_zxid(read)
 
 
 class UncertainPaths:

@@ -28,12 +28,9 @@ from weaklink.checker.zookeeper.request import (
     format_request_origin,
     prepare_for_plot,
 )
-from weaklink.checker.zookeeper.session_order import (
-    SessionChains,
-    SessionStep,
-    StoreSnapshot,
-    session_key,
-)
+from weaklink.checker.zookeeper.request_proof import RequestProof
+from weaklink.checker.zookeeper.search_proof import add_cycle, find_contradiction
+from weaklink.checker.zookeeper.session_order import SessionChains, SessionStep, StoreSnapshot
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -41,12 +38,13 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 
 MAX_CONFIGS = 2_000_000  # About 1 GB of memory.
-MAX_SHOWN_REQUESTS = 5  # Requests to plot with the one that cannot be ordered.
+MAX_MINIMIZATION_CONFIGS = 20_000  # For each attempt to leave requests out of a counterexample.
+MAX_SHOWN_REQUESTS = 12
 
 NO_VALID_ORDER = ConsistencyRule(
     FindingCode.NO_VALID_ORDER,
     "no order explains it",
-    "a client got a reply that no order of the requests explains",
+    "a client got a reply that no order of the requests explains (no legal order)",
 )
 
 OrderConfig = tuple[tuple[int, ...], StoreSnapshot]  # The position in each chain, and the state.
@@ -63,8 +61,8 @@ def check_by_search(
 
     The order must respect the order of each session, which is sequential consistency (Lamport
     1979). With `real_time`, an update or sync must also follow everything that returned before it
-    was invoked, which is ZooKeeper's guarantee. The anomaly then shows the shortest prefix of the
-    history that has no legal order.
+    was invoked, which is ZooKeeper's guarantee. The anomaly then shows a contradiction within the
+    shortest prefix of the history that has no legal order.
 
     Neither model is compositional, so all znodes or registers are checked as one object. The
     verdict is unknown after `max_configs` configurations.
@@ -79,9 +77,10 @@ def check_by_search(
         )
         if not stuck:
             return CheckResult(Verdict.VALID, None, data)
-        culprit, *others = (
-            _find_first_violation(index.requests, stuck, budget) if real_time else stuck
-        )
+        culprit = stuck[0]
+        prefix = index.requests
+        if real_time:
+            culprit, prefix = _find_first_violation(index.requests, culprit, budget)
     except MalformedHistoryError as error:
         return CheckResult.unknown(error.finding())
     except _OrderSearchLimitError as exc:
@@ -92,18 +91,37 @@ def check_by_search(
         f"{_format_outcome(culprit)}; no order of the requests explains this reply while "
         "preserving each session's order"
     )
-    if real_time:
-        explanation += " and the real-time order of updates"
-    violation = Violation(
-        NO_VALID_ORDER,
-        explanation,
-        culprit,
-        [req for req in others if req.invoke_line != culprit.invoke_line][:MAX_SHOWN_REQUESTS],
-    )
-    result = result_from_violations(
-        index.history, [prepare_for_plot(violation, index.requests)], data
-    )
-    return replace(result, message=result.anomalies[0].description)
+    if not real_time:  # Only the verdict and its reason are reported for this model.
+        violation = Violation(NO_VALID_ORDER, explanation, culprit)
+        return result_from_violations(None, [prepare_for_plot(violation)], data)
+
+    explanation += " and the real-time order of updates"
+    lines = {req.invoke_line for req in _minimize_prefix(prefix, culprit, budget)}
+    needed = [req for req in index.requests if req.invoke_line in lines]
+    proof = RequestProof(culprit, *needed[-MAX_SHOWN_REQUESTS:])
+    add_cycle(proof, needed)
+    violation = prepare_for_plot(proof.build(NO_VALID_ORDER, explanation))
+    result = result_from_violations(index.history, [violation], data)
+    (anomaly,) = result.anomalies
+    anomaly = replace(anomaly, omitted_op_count=len(needed) - len(anomaly.counterexample))
+    return replace(result, message=anomaly.description, anomalies=(anomaly,))
+
+
+def _minimize_prefix(
+    prefix: Sequence[ZooKeeperCall], culprit: ZooKeeperCall, budget: CheckBudget
+) -> list[ZooKeeperCall]:
+    """Return few requests of an illegal `prefix` that are illegal by themselves."""
+
+    def has_no_order(requests: list[ZooKeeperCall]) -> bool:
+        if budget.exceeded_limit():
+            return False
+        chains = SessionChains(requests, real_time=True)
+        try:
+            return bool(_search_order(chains, budget, MAX_MINIMIZATION_CONFIGS))
+        except _OrderSearchLimitError:
+            return False
+
+    return find_contradiction(prefix, culprit, has_no_order)
 
 
 class _OrderSearchLimitError(Exception):
@@ -204,8 +222,8 @@ def _is_value_unreachable(
 
 
 def _find_first_violation(
-    requests: Sequence[ZooKeeperCall], stuck: list[ZooKeeperCall], budget: CheckBudget
-) -> list[ZooKeeperCall]:
+    requests: list[ZooKeeperCall], stuck: ZooKeeperCall, budget: CheckBudget
+) -> tuple[ZooKeeperCall, list[ZooKeeperCall]]:
     """Find the request to blame for a history that has no legal order.
 
     The culprit is the request whose return ends the shortest prefix that has no legal order. A
@@ -214,12 +232,11 @@ def _find_first_violation(
 
     Args:
         requests: All requests of the history.
-        stuck: The requests that the search of the whole history could not place.
-        budget: The limit on the search. If it runs out, the culprit is `stuck[0]`.
+        stuck: A request that the search of the whole history could not place.
+        budget: The limit on the search. If it runs out, the culprit is `stuck`.
 
     Returns:
-        The culprit, then the previous request of its session if there is one, and then the requests
-            that the search could not place.
+        The culprit, and the requests of the prefix.
     """
     return_times = sorted({req.return_time for req in requests if not req.is_indeterminate})
     stuck_at: dict[int, list[ZooKeeperCall]] = {}
@@ -240,17 +257,8 @@ def _find_first_violation(
             key=lambda req: (req not in front, req.invoke_line),
         )
     except _OrderSearchLimitError:
-        culprit = stuck[0]
-        front = stuck
-
-    earlier = [
-        req
-        for req in requests
-        if session_key(req) == session_key(culprit)
-        and req.return_time <= culprit.call_time
-        and req.invoke_line < culprit.invoke_line
-    ]
-    return [culprit, *earlier[-1:], *front]
+        return stuck, requests
+    return culprit, _truncate_requests(requests, end)
 
 
 def _truncate_requests(requests: Sequence[ZooKeeperCall], time: int) -> list[ZooKeeperCall]:

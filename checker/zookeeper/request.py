@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,7 +12,7 @@ from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.base.violation import Violation
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import format_client, format_zxid
+from weaklink.harness.history.formatting import format_client
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, error_code
 
@@ -207,31 +206,6 @@ def format_request_origin(req: ZooKeeperCall) -> str:
     return f"{format_request(req)} by {format_client(req.invoke)}{through}"
 
 
-def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) -> Violation:
-    """Return a copy of a ZooKeeper violation, with the details that its plot needs.
-
-    The copy includes the name of the violated rule, and labels each related request with its zxid.
-    The plot will show the requests on all znodes.
-
-    The plot highlights one request. If the violation blames no request, the last request invoked
-    before the violation was detected is used.
-    """
-    culprit = violation.culprit
-    if not culprit:
-        invoked_count = bisect(requests, violation.detected_at, key=lambda req: req.invoke_line)
-        culprit = requests[max(invoked_count - 1, 0)]
-    related = {req.invoke.index: req for req in (*violation.related, violation.culprit) if req}
-    positions = (
-        (i, req.position)
-        for i, req in related.items()
-        if req.position is not None and not req.is_indeterminate
-    )
-    labels = [(i, f"zxid {format_zxid(position)}") for i, position in positions]
-    ordered = [related[i] for i in sorted(related)]
-    return replace(
-        violation.with_rule_name,
-        culprit=culprit,
-        related=ordered,
-        position_labels=labels,
-        all_keys=True,
-    )
+def prepare_for_plot(violation: Violation) -> Violation:
+    """Return a copy of a ZooKeeper violation that names its rule, and that spans all znodes."""
+    return replace(violation.with_rule_name, all_keys=True)

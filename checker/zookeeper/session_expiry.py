@@ -27,6 +27,7 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.leader_contact import LeaderContact
 from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall, format_request_origin
+from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.contracts.findings import FindingCode
@@ -35,7 +36,7 @@ from weaklink.harness.history.formatting import format_zxid
 SESSION_EXPIRED_EARLY = ConsistencyRule(
     FindingCode.SESSION_EXPIRED_EARLY,
     "session ended early",
-    "a session expired before its timeout",
+    "the servers ended a live client's session before its timeout (early expiry)",
     "Z9",
 )
 
@@ -85,8 +86,19 @@ def find_early_expirations(
             f"{format_duration(reply.return_time - sign.call_time)} after the session had sent "
             f"{format_request_origin(sign)}, which was {outcome}"
         )
-        notes = log.format_entries(expiry.position)
-        yield Violation(SESSION_EXPIRED_EARLY, message, reply, (sign,), notes=notes)
+        proof = RequestProof(reply, sign)
+        proof.notes.append(
+            f"{proof.name(sign)} belongs to session {session}, which may expire only after "
+            f"{format_duration(timeout)} without a request."
+        )
+        proof.notes += log.format_entries(expiry.position)
+        proof.notes.append(
+            f"{proof.name(reply)} saw a state that includes this expiry, and finished only "
+            f"{format_duration(reply.return_time - sign.call_time)} after {proof.name(sign)} began."
+        )
+        if event := index.find_session_event(session, "expired"):
+            proof.events.append(event)
+        yield proof.build(SESSION_EXPIRED_EARLY, message)
 
 
 class _SignsOfLife:

@@ -70,6 +70,11 @@ class SessionStep(Struct, frozen=True, gc=False):
         """Whether the request leaves the store unchanged: a read, a sync or a rejected write."""
         return self.update is None or self.request.is_failed
 
+    @property
+    def is_expiry(self) -> bool:
+        """Whether the step stands for a possible expiry of a session, and not for a request."""
+        return self.request.call_time == FOREVER
+
 
 class SessionChains:
     """The requests that constrain the order, grouped into chains.
@@ -303,7 +308,7 @@ def _add_dependencies(
         others: Sequence[int] = [
             other for other in by_session[session_key(req)] if other != chain_id
         ]
-        if req.call_time == FOREVER:
+        if step.is_expiry:
             others = () if req.session is None else others
         elif real_time and req.kind != READ:
             others = range(len(chains))

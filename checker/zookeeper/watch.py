@@ -21,7 +21,7 @@ from collections.abc import Iterator, Mapping
 from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, is_list, running_max
-from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
@@ -29,6 +29,7 @@ from weaklink.checker.zookeeper.request import (
     format_request,
     format_request_origin,
 )
+from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import (
     CHILD,
     CHILD_EVENTS,
@@ -39,47 +40,56 @@ from weaklink.checker.zookeeper.tree_model import (
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.history.op import WATCH
+from weaklink.harness.history.op import WATCH, Op
 
 NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # A read that failed with these set no watch.
 
 EVENT_LATE = ConsistencyRule(
     FindingCode.WATCH_EVENT_LATE,
     "event after reply",
-    "a client saw a change before its watch fired",
+    "a client saw a change before it was notified of it (late watch event)",
     "W1",
 )
 EVENT_DUPLICATED = ConsistencyRule(
-    FindingCode.WATCH_EVENT_DUPLICATED, "event twice", "a watch fired twice", "W2"
+    FindingCode.WATCH_EVENT_DUPLICATED,
+    "event twice",
+    "a client asked for one notification, and got two (duplicate watch event)",
+    "W2",
 )
 EVENT_WRONG = ConsistencyRule(
-    FindingCode.WATCH_EVENT_WRONG, "wrong event", "a watch reported the wrong change", "W2"
+    FindingCode.WATCH_EVENT_WRONG,
+    "wrong event",
+    "a client was notified of the wrong kind of change (wrong watch event)",
+    "W2",
 )
 EVENTS_REORDERED = ConsistencyRule(
-    FindingCode.WATCH_EVENTS_REORDERED, "events out of order", "watches fired out of order", "W3"
+    FindingCode.WATCH_EVENTS_REORDERED,
+    "events out of order",
+    "a client was notified of two changes in the wrong order (reordered watch events)",
+    "W3",
 )
 EVENT_LOST = ConsistencyRule(
     FindingCode.WATCH_EVENT_LOST,
     "lost watch",
-    "a watch never fired, though its znode changed",
+    "a client asked to be notified of a change, but never was (lost watch)",
     "W4",
 )
 EVENT_UNREQUESTED = ConsistencyRule(
     FindingCode.WATCH_EVENT_UNREQUESTED,
     "event without a watch",
-    "a client got an event without a watch",
+    "a client got a notification that it had not asked for (unrequested watch event)",
     "W5",
 )
 EVENT_WITHOUT_CHANGE = ConsistencyRule(
     FindingCode.WATCH_EVENT_WITHOUT_CHANGE,
     "event without a change",
-    "a watch fired, though nothing had changed",
+    "a client was notified of a change that had not happened (spurious watch event)",
     "W5",
 )
 EVENT_AFTER_SESSION_END = ConsistencyRule(
     FindingCode.WATCH_EVENT_AFTER_SESSION_END,
     "event after its session's end",
-    "a watch fired after its session had ended",
+    "a client was notified of a change after its session had ended (expired watch)",
     "W6",
 )
 
@@ -197,7 +207,7 @@ class _SessionWatchChecker:
         self._replies = sorted(replies, key=lambda req: req.completion_line)
         self._reply_lines = [req.completion_line for req in self._replies]
         self._newest_replies = running_max(self._replies, call_zxid)
-        self._last_fired: dict[WatchTarget, int] = {}  # The zxid of the last event.
+        self._last_fired: dict[WatchTarget, DeliveredWatchEvent] = {}
         self._reads = [req for req in self._replies if req.kind == READ]
         self._used_uncertain_watches: set[int] = set()  # By the line of the invocation.
 
@@ -211,14 +221,14 @@ class _SessionWatchChecker:
             if violation := self._check_event_happened(event) or self._check_event_requested(event):
                 yield violation
             if event.position < newest.position:
-                yield self._explain_bad_event(
-                    EVENTS_REORDERED,
-                    event,
-                    f" only after it had been notified that {newest.description}",
-                )
+                yield self._explain_reordered_events(event, newest)
             if close_zxid is not None and event.position > close_zxid:
+                proof = self._start_event_proof(event)
+                proof.notes += self._log.format_entries(close_zxid) or [
+                    f"Session {self._name} was closed at zxid {format_zxid(close_zxid)}."
+                ]
                 detail = f", though the session had ended at zxid {format_zxid(close_zxid)}"
-                yield self._explain_bad_event(EVENT_AFTER_SESSION_END, event, detail)
+                yield self._explain_bad_event(EVENT_AFTER_SESSION_END, proof, event, detail)
             if reply := self._first_reply_since(event.position, event):
                 yield self._explain_late_event(event, reply)
 
@@ -246,9 +256,8 @@ class _SessionWatchChecker:
                         f"notified, even though its request {format_request_origin(reply)} was "
                         f"answered from zxid {format_zxid(reply.position)}"
                     )
-                    yield self._make_watch_violation(
-                        EVENT_LOST, message, watch, position, reply, reply.completion_line
-                    )
+                    proof = self._prove_lost_event(watch, position, type_, reply)
+                    yield proof.build(EVENT_LOST, message, detected_at=reply.completion_line)
 
     def _check_event_happened(self, event: DeliveredWatchEvent) -> Violation | None:
         """Return a violation if the event reports a change that did not happen at its zxid."""
@@ -264,13 +273,15 @@ class _SessionWatchChecker:
             return None
         if self._is_missed_change(event):
             return None
+        proof = self._start_event_proof(event)
+        proof.notes += self._log.format_entries(position)
+        actual = " and ".join(map(_event_verb, happened)) or "not touched"
+        proof.notes.append(f"At zxid {format_zxid(position)}, {path} was {actual}.")
         if happened:
-            return self._explain_bad_event(
-                EVENT_WRONG, event, f", but the znode was actually {_event_verb(happened[0])}"
-            )
-        return self._explain_bad_event(
-            EVENT_WITHOUT_CHANGE, event, ", though no such change happened at that zxid"
-        )
+            detail = f", but the znode was actually {_event_verb(happened[0])}"
+            return self._explain_bad_event(EVENT_WRONG, proof, event, detail)
+        detail = ", though no such change happened at that zxid"
+        return self._explain_bad_event(EVENT_WITHOUT_CHANGE, proof, event, detail)
 
     def _is_missed_change(self, event: DeliveredWatchEvent) -> bool:
         """Return whether an event reports an earlier change, which its session missed in a move.
@@ -311,24 +322,30 @@ class _SessionWatchChecker:
         produce either one event for the data and child watches together, or one event for each.
         """
         for target in event.targets:
-            since = self._last_fired.get(target, -1)
+            since = self._last_fired[target].position if target in self._last_fired else -1
             if any(
                 since <= call_zxid(watch) < event.position
                 for watch in self._registered.get(target, ())
             ):
-                self._last_fired[target] = event.position
+                self._last_fired[target] = event
                 return None
         # Recipes set watches that the history does not show.
         if self._use_uncertain_watch(event) or self._parent.index.foreign_ops:
             return None
-        if earlier := self._watches_set_before(event):
-            detail = (
-                f", though the watch set by {format_request_origin(earlier[-1])} had already fired"
+        if watch := self._find_last_watch(event):
+            proof = RequestProof(watch)
+            proof.cite_event(self._to_op(self._last_fired[_watch_target(watch)]))
+            proof.cite_event(self._to_op(event))
+            proof.notes.append(
+                f"Each watch asks for one event. The session set no other watch on {event.path} "
+                f"between {proof.name(watch)} and the second event."
             )
-            return self._explain_bad_event(EVENT_DUPLICATED, event, detail, earlier[-1])
-        return self._explain_bad_event(
-            EVENT_UNREQUESTED, event, ", though the session had set no such watch"
-        )
+            detail = f", though the watch set by {format_request_origin(watch)} had already fired"
+            return self._explain_bad_event(EVENT_DUPLICATED, proof, event, detail)
+        proof = self._start_event_proof(event)
+        proof.notes.append(f"The session had set no watch for this change of {event.path}.")
+        detail = ", though the session had set no such watch"
+        return self._explain_bad_event(EVENT_UNREQUESTED, proof, event, detail)
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
         """Build the violation for a watch event that was delivered too late.
@@ -340,17 +357,77 @@ class _SessionWatchChecker:
             f"{format_request_origin(reply)} was answered from zxid {format_zxid(reply.position)} "
             f"before its session was notified that {event.description}"
         )
-        if watch := max(self._watches_set_before(event), key=call_zxid, default=None):
+        if watch := self._find_last_watch(event):
             message += f"; {format_request(watch)} had set a watch for that change"
-            return self._make_watch_violation(
-                EVENT_LATE, message, watch, event.position, reply, event.line
-            )
-        return self._make_event_violation(EVENT_LATE, message, event, reply)
+        proof = RequestProof(reply)
+        op = self._to_op(event)
+        name = proof.name(reply)
+        proof.add_edge(reply, op, "delivery", f"The client got the reply to {name} first.")
+        label = (
+            f"The event says that {event.path} was {_event_verb(event.type)} at "
+            f"{proof.cite_event(op)}. {name} saw the state at zxid {format_zxid(reply.position)}, "
+            "which includes that change. Clients must be notified before they see it."
+        )
+        proof.add_edge(op, reply, "required", label)
+        return proof.build(EVENT_LATE, message, detected_at=event.line)
 
-    def _watches_set_before(self, event: DeliveredWatchEvent) -> list[ZooKeeperCall]:
-        """Return this session's reads that set a watch which `event` could have fired."""
+    def _explain_reordered_events(
+        self, event: DeliveredWatchEvent, newer: DeliveredWatchEvent
+    ) -> Violation:
+        """Build the violation for an event that arrived after that of a `newer` change."""
+        old_op = self._to_op(event)
+        new_op = self._to_op(newer)
+        old_write = self._find_change(event)
+        new_write = self._find_change(newer)
+        proof = RequestProof(old_write or new_write, new_write)
+        # A change for which the history has no request is represented by its event.
+        first = old_write or old_op
+        second = new_write or new_op
+        label = (
+            f"{event.path} was {_event_verb(event.type)} at {proof.cite_event(old_op)}. "
+            f"{newer.path} was {_event_verb(newer.type)} later, at {proof.cite_event(new_op)}."
+        )
+        proof.add_edge(first, second, "zxid", label)
+        label = (
+            f"The client was notified of the change at zxid {format_zxid(newer.position)} first. "
+            "Events must arrive in the order of their changes."
+        )
+        evidence = [op for op, write in ((new_op, new_write), (old_op, old_write)) if write]
+        proof.add_edge(second, first, "required", label, evidence)
+        detail = f" only after it had been notified that {newer.description}"
+        return self._explain_bad_event(EVENTS_REORDERED, proof, event, detail)
+
+    def _prove_lost_event(
+        self, watch: ZooKeeperCall, position: int, type_: str, reply: ZooKeeperCall
+    ) -> RequestProof:
+        """Prove that `reply` showed the change at zxid `position` before `watch` had fired."""
+        change = self._parent.index.write_by_zxid.get(position)
+        proof = RequestProof(reply, watch, change)
+        if change is None:
+            proof.notes += self._log.format_entries(position)
+        proof.notes.append(
+            f"{proof.name(watch)} asked to be notified when {watch.path} changes. "
+            f"{_format_change(watch.path or '', type_, position)}. {proof.name(reply)}, in the "
+            f"same session as {proof.name(watch)}, saw a state with that change, but no event for "
+            "it had arrived."
+        )
+        return proof
+
+    def _find_last_watch(self, event: DeliveredWatchEvent) -> ZooKeeperCall | None:
+        """Return this session's last read that set a watch which `event` could have fired."""
         watches = (watch for target in event.targets for watch in self._registered.get(target, ()))
-        return [watch for watch in watches if call_zxid(watch) < event.position]
+        earlier = (watch for watch in watches if call_zxid(watch) < event.position)
+        return max(earlier, key=call_zxid, default=None)
+
+    def _find_change(self, event: DeliveredWatchEvent) -> ZooKeeperCall | None:
+        """Return the write that changed the event's znode at the event's zxid, if it is known."""
+        changes = self._tree.changes_for(event.path, (*DATA_EVENTS, CHILD))
+        if not changes.kinds_between(event.position - 1, event.position):
+            return None
+        return self._parent.index.write_by_zxid.get(event.position)
+
+    def _to_op(self, event: DeliveredWatchEvent) -> Op:
+        return self._parent.index.event_at(event.line)
 
     def _find_fired_event(
         self, target: WatchTarget, watch: ZooKeeperCall, position: int
@@ -416,64 +493,21 @@ class _SessionWatchChecker:
         ]
         return len({node, *(req.node for req in replies)} - {None}) > 1
 
+    def _start_event_proof(self, event: DeliveredWatchEvent) -> RequestProof:
+        """Show a wrong event with the write that caused it, or else the read that asked for it.
+
+        If the history has neither, the violation is not plotted.
+        """
+        proof = RequestProof(self._find_change(event) or self._find_last_watch(event))
+        proof.cite_event(self._to_op(event))
+        return proof
+
     def _explain_bad_event(
-        self,
-        rule: ConsistencyRule,
-        event: DeliveredWatchEvent,
-        detail: str,
-        culprit: ZooKeeperCall | None = None,
+        self, rule: ConsistencyRule, proof: RequestProof, event: DeliveredWatchEvent, detail: str
     ) -> Violation:
-        if culprit is None and self._replies:
-            culprit = self._replies[max(bisect_left(self._reply_lines, event.line) - 1, 0)]
         through = f" through {event.node}" if event.node else ""
         message = f"session {self._name} was notified{through} that {event.description}{detail}"
-        return self._make_event_violation(rule, message, event, culprit)
-
-    def _make_event_violation(
-        self,
-        rule: ConsistencyRule,
-        message: str,
-        event: DeliveredWatchEvent,
-        culprit: ZooKeeperCall | None,
-    ) -> Violation:
-        """Build a violation of `rule` by a watch event.
-
-        `culprit` is the request to highlight in the report, if any. The violation also cites the
-        write that triggered the event, if the history contains that write.
-        """
-        position = event.position
-        by_zxid = self._parent.index.write_by_zxid
-        related = [by_zxid[position]] if position in by_zxid else []
-        edges = [
-            make_edge(req, culprit, "event", f"{event.type} at zxid {format_zxid(position)}")
-            for req in related
-            if culprit
-        ]
-        return Violation(
-            rule, message, culprit, related, edges, event.line, self._log.format_entries(position)
-        )
-
-    def _make_watch_violation(
-        self,
-        rule: ConsistencyRule,
-        message: str,
-        watch: ZooKeeperCall,
-        position: int,
-        reply: ZooKeeperCall,
-        line: int,
-    ) -> Violation:
-        """Report that `reply` showed the change at zxid `position` before `watch` fired."""
-        related = [watch]
-        edges = [make_edge(watch, reply, "session", "set a watch before this")]
-        if change := self._parent.index.write_by_zxid.get(position):
-            related.append(change)
-            edges = [
-                make_edge(watch, change, "rw", "set a watch before this"),
-                make_edge(change, reply, "wr", f"{format_zxid(position)} is part of what it saw"),
-            ]
-        return Violation(
-            rule, message, reply, related, edges, line, self._log.format_entries(position)
-        )
+        return proof.build(rule, message, detected_at=event.line)
 
 
 def _watch_target(watch: ZooKeeperCall) -> WatchTarget:

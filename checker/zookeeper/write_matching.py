@@ -11,12 +11,13 @@ Indeterminate writes are found by their session and sequence number.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import pairwise
 
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import call_zxid, group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.zookeeper.committed_log import CommittedEntry, CommittedLog, merge_node_logs
 from weaklink.checker.zookeeper.request import (
     ADMIN_OPS,
@@ -27,12 +28,13 @@ from weaklink.checker.zookeeper.request import (
     last_completion_line,
     parse_requests,
 )
+from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import create_flags, list_sub_ops
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import error_code
+from weaklink.harness.history.op import WATCH, Op, error_code
 from weaklink.harness.history.values import values_equal
 
 ENTRY_TYPES_BY_OP = {
@@ -46,37 +48,37 @@ NOT_APPLIED_ERRORS = LOGGED_ERRORS | {"unavailable"}
 ACKNOWLEDGED_WRITE_LOST = ConsistencyRule(
     FindingCode.ACKNOWLEDGED_WRITE_LOST,
     "acknowledged write lost",
-    "an acknowledged write was lost",
+    "a write was confirmed, but the servers did not keep it (lost write)",
     "Z8",
 )
 SESSION_WRITE_SKIPPED = ConsistencyRule(
     FindingCode.SESSION_WRITE_SKIPPED,
     "session continued after a lost write",
-    "a session's write was lost, but its later writes were applied",
+    "a client's write was lost, but its later writes were applied (FIFO client order)",
     "Z2",
 )
 FAILED_WRITE_VISIBLE = ConsistencyRule(
     FindingCode.FAILED_WRITE_VISIBLE,
     "failed write took effect",
-    "a write took effect, though it was rejected",
+    "a write took effect, though it was rejected (aborted write)",
     "Z3",
 )
 LOGS_DIVERGED = ConsistencyRule(
     FindingCode.LOGS_DIVERGED,
     "logs disagree",
-    "two servers committed different entries at the same log index",
+    "two servers committed different changes at the same place in their logs (divergence)",
     "Z7",
 )
 LOG_EPOCH_DECREASED = ConsistencyRule(
     FindingCode.LOG_EPOCH_DECREASED,
     "epoch went back",
-    "the log goes back to an earlier epoch",
+    "the log goes back to the period of an earlier leader (epoch)",
     "Z7",
 )
 LOG_ZXID_REUSED = ConsistencyRule(
     FindingCode.LOG_ZXID_REUSED,
     "zxid used twice in the log",
-    "two entries of the log have the same zxid",
+    "two entries of the log have the same position (zxid)",
     "Z7",
 )
 
@@ -124,6 +126,40 @@ class ZooKeeperHistoryIndex:
             zxid: group[0] for zxid, group in group_by(self.writes, call_zxid).items()
         }
 
+    def event_at(self, line: int) -> Op:
+        """Return the event `history.ops[line]`, with the index by which plots identify it."""
+        return replace(self.history.ops[line], index=self.history.op_index(line))
+
+    def find_session_event(self, session: str | None, change: str) -> Op | None:
+        """Return the event that records a `change` of a session, such as "opened" or "expired"."""
+        line = self._session_event_lines.get((session, change))
+        return None if line is None else self.event_at(line)
+
+    @cached_property
+    def _session_event_lines(self) -> dict[tuple[str | None, str], int]:
+        lines: dict[tuple[str | None, str], int] = {}
+        for line, op in enumerate(self.history.ops):
+            if op.process == WATCH and op.f == "session":
+                lines.setdefault((str(op.session), str(op.value)), line)
+        return lines
+
+
+def group_by_session(index: ZooKeeperHistoryIndex) -> list[list[ZooKeeperCall]]:
+    """Return one list of requests per ZooKeeper session, each in the order of sending.
+
+    Only requests with a zxid are included. Requests without a sequence number are grouped by both
+    session and process, because only the order within a process is known.
+
+    If the history records session IDs, requests without one are omitted, because their process may
+    have switched sessions.
+    """
+    has_sessions = any(req.session is not None for req in index.requests)
+    with_zxid = (req for req in index.with_zxid if req.session is not None or not has_sessions)
+    chains = group_by(
+        with_zxid, lambda req: (req.session, req.invoke.process) if req.seq is None else req.session
+    )
+    return [sorted(chain, key=lambda req: req.seq or 0) for chain in chains.values()]
+
 
 def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
     """Yield violations of the consistency of ZooKeeper's committed log (rule Z7).
@@ -139,7 +175,11 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
             f"at log index {entry_a.index}, {node_a} holds {first}, but {node_b} holds {second}; "
             f"{len(log.conflicts)} entries differ"
         )
-        yield _make_log_violation(LOGS_DIVERGED, message, (entry_a, entry_b), index)
+        notes = [
+            f"Entry {entry_a.index} of the log of {node_a}: {first}",
+            f"Entry {entry_b.index} of the log of {node_b}: {second}",
+        ]
+        yield _make_log_violation(LOGS_DIVERGED, message, (entry_a, entry_b), notes, index)
     for previous, entry in pairwise(log.entries):
         if entry.term < previous.term or entry.position <= previous.position:
             message = (
@@ -151,6 +191,11 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
                 LOG_EPOCH_DECREASED if entry.term < previous.term else LOG_ZXID_REUSED,
                 message,
                 (previous, entry),
+                [
+                    f"Entry {item.index} of the log: {item.description} at zxid "
+                    f"{format_zxid(item.position)}, in epoch {item.term}"
+                    for item in (previous, entry)
+                ],
                 index,
             )
             break
@@ -174,9 +219,11 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
                 f"{format_request_origin(req)} was acknowledged at zxid "
                 f"{format_zxid(req.position)}, but {reason}"
             )
-            yield Violation(
-                ACKNOWLEDGED_WRITE_LOST, message, req, notes=log.format_entries(req.position)
-            )
+            proof = RequestProof(req)
+            proof.notes += log.format_entries(req.position)
+            # If a new leader dropped the write, the next fault explains the change of leader.
+            lost_write = req if log.is_superseded(req.position) else None
+            yield proof.build(ACKNOWLEDGED_WRITE_LOST, message, lost_write=lost_write)
         elif req.is_failed and req.code in NOT_APPLIED_ERRORS and req.f not in ("write", "cas"):
             entry = _entry_at_reported_zxid(req, log) or log.find_request_entry(
                 req.session, req.seq
@@ -187,9 +234,9 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
                     f"{format_request_origin(req)} was rejected ({req.code}), but the log says "
                     f"{applied}"
                 )
-                yield Violation(
-                    FAILED_WRITE_VISIBLE, message, req, notes=log.format_entries(entry.position)
-                )
+                proof = RequestProof(req)
+                proof.notes += log.format_entries(entry.position)
+                yield proof.build(FAILED_WRITE_VISIBLE, message)
     if log.is_complete:
         numbered = (req for req in writes if req.session is not None and req.seq)
         for session_writes in group_by(numbered, lambda req: req.session).values():
@@ -269,15 +316,14 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
                 f"{format_request_origin(req)} was lost, but {format_request_origin(later)}, "
                 "which the same session sent while the lost write was pending, was applied"
             )
-            edges = [make_edge(req, later, "session", "comes before it in the session")]
-            yield Violation(
-                SESSION_WRITE_SKIPPED,
-                message,
-                later,
-                (req,),
-                edges,
-                last_completion_line(req, later),
+            proof = RequestProof(later, req)
+            proof.notes.append(proof.format_session_order(req, later))
+            proof.notes.append(
+                f"The log is complete, and has no entry for {proof.name(req)}. It has one for "
+                f"{proof.name(later)}."
             )
+            line = last_completion_line(req, later)
+            yield proof.build(SESSION_WRITE_SKIPPED, message, detected_at=line)
 
 
 def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
@@ -320,9 +366,13 @@ def _make_log_violation(
     rule: ConsistencyRule,
     message: str,
     entries: Sequence[CommittedEntry],
+    notes: Sequence[str],
     index: ZooKeeperHistoryIndex,
 ) -> Violation:
-    """Build a violation of `rule` by the log `entries`, citing the requests that created them."""
+    """Build a violation of `rule` by the log `entries`, which `notes` describe.
+
+    The requests that created the entries are plotted. Without any, there is no plot.
+    """
     writers = ((entry, index.write_by_zxid.get(entry.position)) for entry in entries)
     related = [
         req
@@ -334,8 +384,6 @@ def _make_log_violation(
         if related
         else max([0, *(req.completion_line for req in index.writes)])
     )
-    notes = [
-        f"log, entry {entry.index} at zxid {format_zxid(entry.position)}: {entry.description}"
-        for entry in entries
-    ]
-    return Violation(rule, message, related[-1] if related else None, related, (), line, notes)
+    proof = RequestProof(related[-1] if related else None, *related)
+    proof.notes += notes
+    return proof.build(rule, message, detected_at=line)

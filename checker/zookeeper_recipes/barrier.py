@@ -35,12 +35,13 @@ from weaklink.checker.base.op_queries import (
     is_list,
     result_int_field,
 )
+from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
+    add_note,
     format_at_zxid,
     format_process,
-    make_edge,
     result_from_violations,
     result_with_counts,
 )
@@ -55,17 +56,17 @@ from weaklink.harness.history.values import value_key
 ENTERED_EARLY = ConsistencyRule(
     FindingCode.BARRIER_ENTERED_EARLY,
     "began before all had entered",
-    "a client passed the barrier before all had reached it",
+    "a client passed the barrier before all had reached it (early entry)",
 )
 LEFT_EARLY = ConsistencyRule(
     FindingCode.BARRIER_LEFT_EARLY,
     "left before all had finished",
-    "a client left the barrier before all had finished",
+    "a client left the barrier before all had finished (early exit)",
 )
 ROUNDS_OVERLAP = ConsistencyRule(
     FindingCode.BARRIER_ROUNDS_OVERLAP,
     "rounds overlap",
-    "a client began a new round of the barrier while another was still in the old one",
+    "a client began a barrier's next round while another was still in the last (overlap)",
 )
 
 
@@ -107,6 +108,11 @@ class BarrierRound(Struct):
     number: int
     enter_calls: list[Call] = []
     members: list[BarrierMember] = []
+
+    @property
+    def leave_calls(self) -> list[Call]:
+        """All attempts of the members to leave the round."""
+        return [member.leave for member in self.members if member.leave is not None]
 
 
 def _parse_rounds(history: History) -> list[BarrierRound]:
@@ -217,7 +223,8 @@ class DoubleBarrierChecker:
         violations += [violation for round_ in rounds for violation in _find_early_exits(round_)]
         for barrier_rounds in group_by(rounds, lambda round_: value_key(round_.key)).values():
             violations += _find_round_overlaps(barrier_rounds)
-        return result_with_counts(history, violations, data)
+        note = "Each operation shows its [round, participant]."
+        return result_with_counts(history, add_note(violations, note), data)
 
 
 def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
@@ -249,19 +256,59 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
                 f" only {size - len(absent)} of {size} participants had asked to enter: {names} "
                 "had not"
             )
-            late = [call for call in round_.enter_calls if _participant_id(call) in absent][:1]
-            edges = [make_edge(enter, call, "rt", "began before this enter") for call in late]
+            late = next((c for c in round_.enter_calls if _participant_id(c) in absent), None)
+            proof = _prove_absent_participant(enter, late, absent[0])
         elif last and _entry_zxid(last) > start_zxid:
             entered_at = format_zxid(_entry_zxid(last))
             message += f" {format_process(last)} entered that round only at zxid {entered_at}"
-            late = [last]
-            edges = [
-                make_edge(enter, last, "zxid", f"{format_zxid(start_zxid)}, then {entered_at}")
-            ]
+            proof = _prove_late_entry(enter, start_zxid, last)
         else:
             continue
-        edges += [make_edge(call, enter, "barrier", "must enter first") for call in late]
-        yield Violation(ENTERED_EARLY, message, enter, late, edges)
+        yield proof.build(ENTERED_EARLY, message)
+
+
+def _prove_absent_participant(enter: Call, late: Call | None, participant: int) -> ProofBuilder:
+    """Prove that `enter` returned before `late`, the first attempt of a missing participant.
+
+    If no missing participant ever tried to enter, `late` is None, and `participant` is one of them.
+    """
+    proof = ProofBuilder(enter, late)
+    if late is None:
+        proof.notes.append(f"Participant {participant} never asked to enter this round.")
+    else:
+        proof.add_real_time(enter, late)
+        _require_entry(proof, late, enter)
+    return proof
+
+
+def _prove_late_entry(enter: Call, start_zxid: int, late: Call) -> ProofBuilder:
+    """Prove that `enter` passed the barrier at `start_zxid`, before `late` had entered."""
+    proof = ProofBuilder(enter, late)
+    entered = proof.cite_position(late, _entry_zxid(late), "entered")
+    passed = proof.cite_position(enter, start_zxid, "passed")
+    if late is enter:
+        proof.notes.append(f"{proof.name(enter)} itself entered only at {entered}.")
+        return proof
+    label = (
+        f"{proof.name(enter)} passed the barrier at {passed}. {proof.name(late)} entered later, at "
+        f"{entered}."
+    )
+    proof.add_edge(enter, late, "zxid", label)
+    _require_entry(proof, late, enter)
+    return proof
+
+
+def _require_entry(proof: ProofBuilder, late: Call, enter: Call) -> None:
+    """Add the edge which says that the first entry of a participant, `late`, precedes `enter`."""
+    round_number, participant = _round_and_participant(late)
+    proof.notes.append(
+        f"{proof.name(late)} is the first entry of participant {participant} into this round."
+    )
+    label = (
+        f"{proof.name(enter)} may pass only once every participant has entered round "
+        f"{round_number}. Participant {participant} enters in {proof.name(late)}."
+    )
+    proof.add_edge(late, enter, "required", label)
 
 
 def _find_early_exits(round_: BarrierRound) -> Iterator[Violation]:
@@ -335,23 +382,23 @@ def _explain_premature_call(
         (other.leave, "deleted its znode") if has_deleted else (other.compute, "computed")
     )
     assert last is not None
-    edges = (
-        make_edge(
-            other.enter,
-            last,
-            "rt",
-            f"had been in the round since zxid {format_zxid(_entry_zxid(other.enter))}",
-        ),
-        make_edge(
-            call,
-            last,
-            "zxid",
-            f"{format_zxid(position)}, then {format_zxid(other.last_active_zxid)}",
-        ),
-        make_edge(last, call, "barrier", "the member must finish first"),
+    proof = ProofBuilder(call, other.enter, last)
+    passed = proof.cite_position(call, position, "passed")
+    active = proof.cite_position(last, other.last_active_zxid, "active")
+    label = (
+        f"{proof.name(call)} passed the barrier at {passed}. {proof.name(last)} was still in its "
+        f"round later, at {active}."
     )
+    proof.add_edge(call, last, "zxid", label)
+    entered = proof.cite_position(other.enter, _entry_zxid(other.enter), "entered")
+    label = (
+        f"In {proof.name(other.enter)}, at {entered}, {format_process(last)} had entered round "
+        f"{_round_and_participant(last)[0]}. So {proof.name(call)} had to wait until it had "
+        "finished."
+    )
+    proof.add_edge(last, call, "required", label, [other.enter])
     message += f" {action} only at zxid {format_zxid(other.last_active_zxid)}"
-    return Violation(rule, message, call, (other.enter, last), edges)
+    return proof.build(rule, message)
 
 
 class BarrierProgressChecker:
@@ -410,9 +457,11 @@ class BarrierProgressChecker:
             f"round {round_.number} to {phase}, although all participants were waiting and there "
             f"was no fault; the limit is {format_duration(self._limit)}"
         )
-        others = [enter for enter in round_.enter_calls if enter is not call and phase == "begin"]
+        waits = round_.enter_calls if phase == "begin" else round_.leave_calls
+        others = [first for first, *_ in group_by(waits, _participant_id).values()]
         headline = (
-            f"the barrier was stuck for {format_duration(longest)}, though there was no fault"
+            f"the barrier was stuck for {format_duration(longest)}, though there was no fault "
+            "(liveness)"
         )
         rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
         fields = {"duration_ns": longest}
@@ -427,8 +476,7 @@ class BarrierProgressChecker:
         completed last. `wait` starts when all participants had invoked that operation, and ends
         when `call` returned.
         """
-        leaves = [member.leave for member in round_.members if member.leave is not None]
-        for calls in (round_.enter_calls, leaves):
+        for calls in (round_.enter_calls, round_.leave_calls):
             by_participant = group_by(calls, _participant_id).values()
             if len(by_participant) < self._size:
                 continue

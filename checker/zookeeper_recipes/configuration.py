@@ -34,14 +34,13 @@ from weaklink.checker.base.op_queries import (
     result_list,
     sort_by_completion,
 )
+from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_at_zxid,
     format_process,
-    make_edge,
     result_with_counts,
-    zxid_edge,
 )
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
@@ -52,23 +51,25 @@ from weaklink.harness.history.history import Call, History
 CONFIG_MIXED = ConsistencyRule(
     FindingCode.CONFIG_MIXED,
     "mixed configuration",
-    "a client read a mix of different configurations",
+    "a client read a mix of different configurations (torn read)",
 )
 UNWRITTEN_CONFIG = ConsistencyRule(
     FindingCode.UNWRITTEN_VALUE,
     "configuration never written",
-    "a client read a configuration that no client had written",
+    "a client read a configuration that no client had written (unwritten value)",
 )
 STALE_CONFIG = ConsistencyRule(
-    FindingCode.NON_MONOTONIC_READ, "older configuration", "a client read an outdated configuration"
+    FindingCode.NON_MONOTONIC_READ,
+    "older configuration",
+    "a client read an outdated configuration (stale read)",
 )
 CONFIG_NOT_READY = ConsistencyRule(
     FindingCode.CONFIG_NOT_READY,
     "configuration not ready yet",
-    "a client read a configuration before it was ready",
+    "a client read a configuration before it was ready (dirty read)",
 )
 
-MAX_SHOWN_CONFIGS = 3  # Configurations to plot for a mixed read.
+MAX_SHOWN_CONFIGS = 3  # Configurations to name for a mixed read.
 
 
 class ConfigRecipeChecker:
@@ -167,26 +168,46 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
     """
     for value in read.result:
         if as_int(value) is None or (call := writes.get(value)) is None:
-            related = []
+            proof = ProofBuilder(read)
+            proof.notes.append(f"No client tried to write configuration {value}.")
             reason = "which no client tried to write"
         elif call.is_failed:
-            related = [call]
+            proof = ProofBuilder(read, call)
             reason = f"which {format_process(call)} had failed to write"
         elif call.invoke.time > read.end_time:
-            related = [call]
+            proof = ProofBuilder(read, call)
+            proof.add_real_time(read, call)
+            _add_reads_from(proof, call, read)
             reason = f"which {format_process(call)} wrote only later"
         else:
             continue
         message = (
             f"{format_process(read)} read configuration {value} of key {read.invoke.key}, {reason}"
         )
-        yield Violation(
-            UNWRITTEN_CONFIG,
-            message,
-            read,
-            related,
-            [make_edge(c, read, "wr", str(value)) for c in related],
-        )
+        yield proof.build(UNWRITTEN_CONFIG, message)
+
+
+def _add_reads_from(proof: ProofBuilder, write: Call, read: Call) -> None:
+    """Add the edge which says that a part of `read` has the configuration of `write`."""
+    number = _config_number(write)
+    label = (
+        f"{proof.name(write)} wrote configuration {number}, and {proof.name(read)} found it in "
+        f"part {list(read.result).index(number) + 1}."
+    )
+    proof.add_edge(write, read, "wr", label)
+
+
+def _prove_partial_read(read: Call, write: Call, old_value: int | None) -> ProofBuilder:
+    """Prove that `read` saw `write` in one part, but `old_value` in another."""
+    proof = ProofBuilder(read, write)
+    _add_reads_from(proof, write, read)
+    found = "nothing" if old_value is None else f"the older configuration {old_value}"
+    label = (
+        f"{proof.name(write)} replaces all parts, but {proof.name(read)} still found {found} in "
+        f"part {list(read.result).index(old_value) + 1}."
+    )
+    proof.add_edge(read, write, "rw", label)
+    return proof
 
 
 def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
@@ -201,9 +222,10 @@ def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
         "where part "
         f"{part} had never been written, so no configuration was ready"
     )
-    related = tuple(call for call in writes.values() if call.invoke.time <= read.end_time)[:1]
-    edges = tuple(make_edge(read, call, "rw", f"part {part} is still empty") for call in related)
-    return Violation(CONFIG_NOT_READY, message, read, related, edges)
+    written = [writes[value] for value in parts if as_int(value) in writes]
+    written = [call for call in written if not call.is_failed]
+    proof = _prove_partial_read(read, written[0], None) if written else ProofBuilder(read)
+    return proof.build(CONFIG_NOT_READY, message)
 
 
 def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
@@ -221,15 +243,7 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
         f"include {parts}, so {format_process(newest_write)} was writing configuration {newest} "
         "during the read, and the reader did not retry"
     )
-    edges = [
-        make_edge(writes[number], read, "wr", f"part {seen.index(number) + 1} is {number}")
-        for number in numbers
-    ]
-    old_part = next(i for i, value in enumerate(seen) if value != newest)
-    edges.append(make_edge(read, newest_write, "rw", f"part {old_part + 1} is not {newest} yet"))
-    return Violation(
-        CONFIG_MIXED, message, read, tuple(writes[number] for number in numbers), edges
-    )
+    return _prove_partial_read(read, newest_write, min(seen)).build(CONFIG_MIXED, message)
 
 
 def _check_session_order(
@@ -247,34 +261,38 @@ def _check_session_order(
     for calls in group_by(with_session, lambda call: call.last_op.session).values():
         for earlier, call in find_regressions(calls, _config_number):
             if call.invoke.f == "read" and earlier.end_time <= call.invoke.time:
-                yield _explain_stale_read(
-                    call,
-                    earlier,
-                    writes,
-                    f"its session had already seen configuration {_config_number(earlier)}",
+                proof = ProofBuilder(call, earlier)
+                label = (
+                    f"{proof.name(earlier)} finished before {proof.name(call)} began, in the same "
+                    "session."
                 )
+                proof.add_edge(earlier, call, "process", label)
+                reason = f"its session had already seen configuration {_config_number(earlier)}"
+                yield _explain_stale_read(proof, call, earlier, reason)
 
 
-def _explain_stale_read(
-    read: Call, earlier: Call, writes: dict[int, Call], reason: str
-) -> Violation:
+def _explain_stale_read(proof: ProofBuilder, read: Call, earlier: Call, reason: str) -> Violation:
     """Build the violation for a `read` that returned an outdated configuration.
 
-    `earlier` is a call that had already read or written a newer configuration. `writes` maps each
-    configuration number to the call that wrote it. `reason` ends the message, and says why `read`
-    had to see the newer configuration.
+    `earlier` is a call that had already read or written a newer configuration, and `proof` has the
+    edge from it to `read`. `reason` ends the message, and says why `read` had to see the newer
+    configuration.
     """
-    old = _config_number(read)
-    new = _config_number(earlier)
     message = (
-        f"{format_process(read)} read configuration {old} of key {read.invoke.key}, though {reason}"
+        f"{format_process(read)} read configuration {_config_number(read)} of key "
+        f"{read.invoke.key}, though {reason}"
     )
-    edges = [
-        make_edge(writes[old], read, "wr", str(old)),
-        make_edge(read, earlier, "rw", f"did not see {new}"),
-    ]
-    edges.append(make_edge(earlier, read, "rt", f"{new} was seen"))
-    return Violation(STALE_CONFIG, message, read, (writes[old], earlier), edges)
+    _add_older_config(proof, read, earlier)
+    return proof.build(STALE_CONFIG, message)
+
+
+def _add_older_config(proof: ProofBuilder, older: Call, newer: Call) -> None:
+    """Add the edge which says that the configuration of `older` has the lower number."""
+    label = (
+        f"Configurations are written in the order of their numbers. {proof.name(older)} has "
+        f"{_config_number(older)}, and {proof.name(newer)} has {_config_number(newer)}."
+    )
+    proof.add_edge(older, newer, "older", label)
 
 
 def _check_zxid_order(
@@ -296,15 +314,24 @@ def _check_zxid_order(
                 f"the read was at zxid {at} and configuration {_config_number(new)} had been "
                 f"ready since zxid {since}"
             )
-            yield _explain_stale_read(read, new, writes, reason)
+            proof = ProofBuilder(read, new)
+            label = (
+                f"{proof.name(new)} made its configuration ready at {proof.cite_position(new)}. "
+                f"{proof.name(read)} read the state at {proof.cite_position(read)}, which includes "
+                "that."
+            )
+            proof.add_edge(new, read, "zxid", label)
+            yield _explain_stale_read(proof, read, new, reason)
         elif i < len(ready) and _config_number(write := ready[i]) <= _config_number(read):
             message = (
                 f"{format_process(read)} read configuration {_config_number(read)} of key "
                 f"{read.invoke.key} {format_at_zxid(read)}, though {format_process(write)} made "
                 f"configuration {_config_number(write)} ready only {format_at_zxid(write)}"
             )
-            edges = (
-                make_edge(write, read, "wr", str(_config_number(read))),
-                zxid_edge(read, write, "ww"),
-            )
-            yield Violation(CONFIG_NOT_READY, message, read, (write,), edges)
+            proof = ProofBuilder(read, write)
+            proof.add_log_order(read, write)
+            if _config_number(write) == _config_number(read):
+                _add_reads_from(proof, write, read)
+            else:
+                _add_older_config(proof, write, read)
+            yield proof.build(CONFIG_NOT_READY, message)

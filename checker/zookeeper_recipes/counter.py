@@ -32,27 +32,32 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
+from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_at_zxid,
     format_process,
-    make_edge,
     result_with_counts,
-    zxid_edge,
 )
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, DependencyEdge
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
 LOST_UPDATE = ConsistencyRule(
-    FindingCode.LOST_UPDATE, "lost update", "an acknowledged increment is missing from the counter"
+    FindingCode.LOST_UPDATE,
+    "lost update",
+    "an acknowledged increment is missing from the counter (lost update)",
 )
 COUNTER_DECREASED = ConsistencyRule(
-    FindingCode.COUNTER_DECREASED, "counter went back", "the counter went back"
+    FindingCode.COUNTER_DECREASED,
+    "counter went back",
+    "the counter went back to an earlier value (monotonicity)",
 )
 COUNTER_TOO_HIGH = ConsistencyRule(
-    FindingCode.COUNTER_TOO_HIGH, "counted twice", "the counter is higher than its increments allow"
+    FindingCode.COUNTER_TOO_HIGH,
+    "counted twice",
+    "the counter is higher than its increments allow (duplicate update)",
 )
 
 
@@ -140,8 +145,14 @@ def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
                 f"{a.invoke.key} to {value}, {format_at_zxid(a)} and {format_at_zxid(b)}: the "
                 "second increment overwrote the first"
             )
-            edges = (zxid_edge(a, b), make_edge(b, a, "unseen", f"also incremented {value - 1}"))
-            yield Violation(LOST_UPDATE, message, b, (a,), edges)
+            proof = ProofBuilder(b, a)
+            for source, target in ((a, b), (b, a)):
+                label = (
+                    f"{proof.name(source)} raised the counter to {value}, so it found {value - 1}. "
+                    f"After {proof.name(target)}, it would have found at least {value}."
+                )
+                proof.add_edge(source, target, "rw", label)
+            yield proof.build(LOST_UPDATE, message)
 
 
 def _is_duplicate(call: Call, other: Call) -> bool:
@@ -166,19 +177,17 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
         ):
             highest = call
         elif not _is_duplicate(call, highest):
-            old = _counter_value(highest)
-            new = _counter_value(call)
             message = (
                 f"{_format_action(call)} {format_at_zxid(call)}, though {format_process(highest)} "
-                f"had {_action_verb(highest)} {old} "
+                f"had {_action_verb(highest)} {_counter_value(highest)} {format_at_zxid(highest)}"
             )
-            yield _explain_regression(
-                message + format_at_zxid(highest),
-                call,
-                highest,
-                zxid_edge(highest, call),
-                f"{new}, not {old}",
-            )
+            proof = ProofBuilder(call, highest)
+            if call.position == highest.position:
+                proof.note_shared_position(highest, call)
+            else:
+                proof.add_log_order(highest, call)
+                _add_value_order(proof, call, highest)
+            yield proof.build(_select_regression_rule(call, highest), message)
 
 
 def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
@@ -191,15 +200,14 @@ def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
     for call in observed:
         highest = highest_before(call)
         if highest and not _may_follow(call, highest) and not _is_duplicate(call, highest):
-            old = _counter_value(highest)
-            new = _counter_value(call)
             message = (
                 f"{_format_action(call)}, though {format_process(highest)} had "
-                f"{_action_verb(highest)} {old} before that call began"
+                f"{_action_verb(highest)} {_counter_value(highest)} before that call began"
             )
-            yield _explain_regression(
-                message, call, highest, make_edge(highest, call, "rt"), f"{new} is below {old}"
-            )
+            proof = ProofBuilder(call, highest)
+            proof.add_real_time(highest, call)
+            _add_value_order(proof, call, highest)
+            yield proof.build(_select_regression_rule(call, highest), message)
 
 
 def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
@@ -209,21 +217,23 @@ def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
     return may_grow and _counter_value(call) > _counter_value(earlier)
 
 
-def _explain_regression(
-    message: str, call: Call, earlier: Call, order_edge: DependencyEdge, label: str
-) -> Violation:
-    """Build the violation for a call whose value cannot follow that of `earlier`.
+def _select_regression_rule(call: Call, earlier: Call) -> ConsistencyRule:
+    """Return the rule that a call violates if its value cannot follow that of `earlier`."""
+    if call.invoke.f == "read" and _counter_value(call) < _counter_value(earlier):
+        return LOST_UPDATE
+    return COUNTER_DECREASED
 
-    `order_edge` shows why `earlier` comes first, and `label` describes the conflicting values.
-    """
-    is_read = call.invoke.f == "read"
-    rule = (
-        LOST_UPDATE
-        if is_read and _counter_value(call) < _counter_value(earlier)
-        else COUNTER_DECREASED
+
+def _add_value_order(proof: ProofBuilder, first: Call, second: Call) -> None:
+    """Add the edge which says that their values put `first` before `second`."""
+    values = (
+        f"{proof.name(first)} {_action_verb(first)} {_counter_value(first)}, and "
+        f"{proof.name(second)} {_action_verb(second)} {_counter_value(second)}."
     )
-    edges = (order_edge, make_edge(call, earlier, "unseen" if is_read else "order", label))
-    return Violation(rule, message, call, (earlier,), edges)
+    if _counter_value(first) == _counter_value(second):
+        proof.add_edge(first, second, "wr", values)
+    else:
+        proof.add_edge(first, second, "older", f"{values} The counter only grows.")
 
 
 def _find_unexplained_value(
@@ -251,16 +261,19 @@ def _find_unexplained_value(
             ):
                 continue
             used += 1
-            if used > bisect_right(wildcard_times, observer.end_time):
-                yield _explain_extra_increment(value, observer, increments)
+            if used > (available := bisect_right(wildcard_times, observer.end_time)):
+                yield _explain_extra_increment(value, observer, increments, available)
                 return
         max_seen = max(max_seen, _counter_value(observer))
 
 
-def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Call]) -> Violation:
+def _explain_extra_increment(
+    value: int, observer: Call, increments: Sequence[Call], unknown_count: int
+) -> Violation:
     """Build the violation for a counter that reached `value` without an increment to explain it.
 
-    `observer` is the first call that saw that value or a higher one.
+    `observer` is the first call that saw that value or a higher one. `unknown_count` increments
+    with an unknown outcome and no recorded value had been invoked when it returned.
     """
     last = [call for call in increments if _counter_value(call) < value][-1:]  # At most one call.
     context = ""
@@ -270,10 +283,15 @@ def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Ca
         f"{_format_action(observer)}{context}: no increment, acknowledged or indeterminate, can "
         f"have raised the counter to {value}"
     )
-    edges = [
-        make_edge(
-            call, observer, "order", f"{_counter_value(call)}, then {_counter_value(observer)}"
+    proof = ProofBuilder(observer)
+    proof.notes.append(
+        f"The counter rises by 1 at a time, so it passed {value}. No increment returned {value}."
+    )
+    if unknown_count:
+        proof.notes.append(
+            f"Increments that got no response can explain only {unknown_count} of the values up "
+            f"to {value} that no increment returned."
         )
-        for call in last
-    ]
-    return Violation(COUNTER_TOO_HIGH, message, observer, last, edges)
+    else:
+        proof.notes.append("No increment that got no response can have produced it either.")
+    return proof.build(COUNTER_TOO_HIGH, message)

@@ -26,6 +26,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
 MIN_ACQUIRES = 20  # With fewer acquires, the mean is not meaningful.
+MAX_SHOWN_WAKEUPS = 8
 MESSAGE_COUNT_FORMULAS = {"simple": "1.5 n^2 + 0.5 n", "scalable": "6 n - 3"}
 
 
@@ -73,11 +74,28 @@ class HerdEffectChecker:
             f"needs one each; {format_process(worst)} was woken "
             f"{_reported_count(worst, 'events')} times before it got the lock"
         )
-        headline = f"the lock woke its waiters {wakeups:,} times for {attempts:,} acquires"
-        rule = ConsistencyRule(FindingCode.HERD_EFFECT, "woken most often", headline)
-        return result_from_violations(
-            history, [Violation(rule, message, worst, fields={"wakeups": wakeups})], data
+        headline = (
+            f"the lock woke its waiters {wakeups:,} times for {attempts:,} acquires (herd effect)"
         )
+        rule = ConsistencyRule(FindingCode.HERD_EFFECT, "woken most often", headline)
+        events = [
+            event
+            for event in history.observations(WATCH)
+            if event.session == worst.last_op.session
+            and worst.invoke.time <= event.time <= worst.end_time
+        ]
+        notes = []
+        if len(events) > MAX_SHOWN_WAKEUPS:
+            notes.append(f"The first {MAX_SHOWN_WAKEUPS} of its {len(events)} wake-ups are shown.")
+        violation = Violation(
+            rule,
+            message,
+            worst,
+            notes=notes,
+            fields={"wakeups": wakeups},
+            events=events[:MAX_SHOWN_WAKEUPS],
+        )
+        return result_from_violations(history, [violation], data)
 
 
 class LockMessageCountChecker:

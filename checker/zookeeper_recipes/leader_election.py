@@ -21,13 +21,12 @@ from itertools import pairwise
 from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import call_zxid, find_regressions
+from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_at_zxid,
     format_process,
-    make_edge,
-    zxid_edge,
 )
 from weaklink.checker.zookeeper_recipes import lock
 from weaklink.checker.zookeeper_recipes.lock import LEADER_VOCABULARY, TenureSequence
@@ -41,12 +40,12 @@ from weaklink.harness.history.history import Call, History
 OLDER_LEADER_ELECTED = ConsistencyRule(
     FindingCode.OLDER_LEADER_ELECTED,
     "older leader after a newer one",
-    "an older leader was elected after a newer one",
+    "a candidate became the leader after a newer one, out of turn (election order)",
 )
 LEADER_OUTLIVED_SESSION = ConsistencyRule(
     FindingCode.LEADER_OUTLIVED_SESSION,
     "led after its session had ended",
-    "a leader kept writing after its session had ended",
+    "a leader kept writing after its session had ended (stale leader)",
 )
 
 
@@ -110,11 +109,13 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
             f"{format_zxid(first.position)} with the newer token {high}; the older candidate must "
             "lead first"
         )
-        edges = (
-            zxid_edge(first, second, "zxid"),
-            make_edge(second, first, "token", f"{low} is below {high}"),
-        )
-        yield Violation(OLDER_LEADER_ELECTED, message, second, (first,), edges)
+        proof = ProofBuilder(second, first)
+        if first.position == second.position:
+            proof.note_shared_position(first, second)
+        else:
+            proof.add_log_order(first, second)
+            lock.add_token_order(proof, second, first)
+        yield proof.build(OLDER_LEADER_ELECTED, message)
 
 
 def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
@@ -133,11 +134,13 @@ def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
                 f"{call.last_op.session}, but its token {token} belongs to session {owner}, which "
                 "the client knew had ended"
             )
-            edges = (
-                make_edge(term.acquire, call, "rt", f"token {token}"),
-                make_edge(call, term.acquire, "token", "the token's session had ended"),
+            proof = ProofBuilder(call, term.acquire)
+            proof.notes.append(
+                f"{proof.name(term.acquire)} ran in session {owner}, and {proof.name(call)} in "
+                f"session {call.last_op.session}. Clients open a new session only once they know "
+                "that the old one has ended."
             )
-            yield Violation(LEADER_OUTLIVED_SESSION, message, call, (term.acquire,), edges)
+            yield lock.explain_lost_session(proof, term, call, LEADER_OUTLIVED_SESSION, message)
 
 
 def _failed_as_non_leader(call: Call) -> bool:

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import (
@@ -39,6 +39,7 @@ from weaklink.checker.base.intervals import (
 from weaklink.checker.base.op_queries import (
     as_int,
     call_zxid,
+    completion_order,
     filter_calls,
     find_regressions,
     group_by,
@@ -50,17 +51,17 @@ from weaklink.checker.base.op_queries import (
     result_list,
     running_max,
 )
+from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_process,
-    make_edge,
     result_from_violations,
     result_with_counts,
     total_suffix,
-    zxid_edge,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.zookeeper_recipes.client_pauses import find_client_pauses
 from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.base.durations import Nanos, format_duration, parse_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -72,12 +73,14 @@ from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.history.values import value_key, values_equal
 
 TOKEN_REUSED = ConsistencyRule(
-    FindingCode.TOKEN_REUSED, "token reused", "a fencing token was given out twice"
+    FindingCode.TOKEN_REUSED,
+    "token reused",
+    "two lock holders were given the same number (fencing token)",
 )
 TOKEN_NOT_INCREASING = ConsistencyRule(
     FindingCode.TOKEN_NOT_INCREASING,
     "token went back",
-    "a fencing token was lower than an earlier one",
+    "a later lock holder was given a lower number (fencing token)",
 )
 
 
@@ -88,46 +91,53 @@ class RecipeVocabulary(Struct, frozen=True):
     acquire_noun: str = "an acquire"
     release_op: str = "release"
     two_holders_rule: ConsistencyRule = ConsistencyRule(
-        FindingCode.TWO_LOCK_HOLDERS, "two holders", "two clients held the lock at once"
+        FindingCode.TWO_LOCK_HOLDERS,
+        "two holders",
+        "two clients held the lock at once (mutual exclusion)",
     )
     stale_write_rule: ConsistencyRule = ConsistencyRule(
         FindingCode.STALE_HOLDER_WRITE,
         "stale holder's write",
-        "a client wrote after it had lost the lock",
+        "a client wrote after it had lost the lock (stale lock holder)",
     )
     held_phrase: str = "held the lock"
     held_short_phrase: str = "held it"
     released_phrase: str = "released it"
+    acquired_phrase: str = "got the lock"
     lost_phrase: str = "had lost the lock without noticing"
     never_requested: str = "no client tried to acquire a lock"
     never_acquired: str = "no lock was acquired"
     no_progress: str = "no client got the lock"
     waited_phrase: str = "waited for a free lock"
     position_noun: str = "zxid"
-    position_edge: str = "zxid"  # The kind of plot edge between operations in the system's order.
 
     def format_position(self, call: Call) -> str:
         """Return where a call took effect in the system's order, as in "zxid 1:5"."""
         return f"{self.position_noun} {format_zxid(call.position)}"
 
+    def start_proof(self, culprit: Call, *related: Call) -> ProofBuilder:
+        """Return a builder for a proof that consists of these operations."""
+        return ProofBuilder(culprit, *related, position_noun=self.position_noun)
+
 
 LOCK_VOCABULARY = RecipeVocabulary()
-LEASE_VOCABULARY = RecipeVocabulary(position_noun="revision", position_edge="order")
+LEASE_VOCABULARY = RecipeVocabulary(position_noun="revision")
 LEADER_VOCABULARY = RecipeVocabulary(
     acquire_op="lead",
     acquire_noun="a `lead` operation",
     release_op="resign",
     two_holders_rule=ConsistencyRule(
-        FindingCode.TWO_LEADERS, "two leaders", "two clients were leader at once"
+        FindingCode.TWO_LEADERS, "two leaders", "two clients were leader at once (split brain)"
     ),
     stale_write_rule=ConsistencyRule(
         FindingCode.STALE_HOLDER_WRITE,
         "stale leader's write",
-        "a former leader wrote after a new one had taken over",
+        "a former leader wrote after a new one had taken over (stale leader)",
     ),
     held_phrase="led",
     held_short_phrase="led",
     released_phrase="resigned",
+    acquired_phrase="became the leader",
     lost_phrase="kept writing though its session had ended",
     never_requested="no client tried to become leader",
     never_acquired="no leader was elected",
@@ -144,6 +154,7 @@ class LockTenure(Struct):
         writes: All writes under the lock, whatever their outcome.
         end_time: When the release returned, or an operation became indeterminate. None if the
             client held the lock until the end of the history.
+        session_end: The event by which the client learned that the acquire's session had ended.
     """
 
     vocab: RecipeVocabulary
@@ -154,6 +165,7 @@ class LockTenure(Struct):
     end_time: Nanos | None = None
     # If so, the lock is freed only when the holder's session ends.
     holder_crashed: bool = False
+    session_end: Op | None = None
 
     @property
     def token(self) -> int:
@@ -183,12 +195,19 @@ def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -
     """
     acquired: list[LockTenure] = []
     holding: dict[tuple[Any, Any], LockTenure] = {}
+    session_ends: dict[Any, Op] = {
+        event.session: event
+        for event in history.observations("session")
+        if event.value in ("expired", "closed") and event.session is not UNSET
+    }
     for call in sorted(history.calls, key=invocation_order):
         op = call.invoke
         completion = call.completion
         holder = (op.process, value_key(op.key))
         if op.f == vocab.acquire_op and call.is_ok:
-            holding[holder] = LockTenure(vocab, call)
+            holding[holder] = LockTenure(
+                vocab, call, session_end=session_ends.get(call.last_op.session)
+            )
             acquired.append(holding[holder])
         if (current := holding.get(holder)) is None:
             continue
@@ -346,8 +365,7 @@ def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
                 f"{format_process(a)} and {format_process(b)} were both given the fencing token "
                 f"{token}, but each token must be unique"
             )
-            edges = (make_edge(a, b, "zxid", token), make_edge(b, a, "zxid", token))
-            yield Violation(TOKEN_REUSED, message, b, (a,), edges)
+            yield Violation(TOKEN_REUSED, message, b, (a,))
 
 
 def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
@@ -367,11 +385,20 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
                 f"{format_process(earlier)} had been given the higher token {new} before that "
                 "call began"
             )
-            edges = (
-                make_edge(earlier, later, "rt"),
-                make_edge(later, earlier, "token", f"{old} is below {new}"),
-            )
-            yield Violation(TOKEN_NOT_INCREASING, message, later, (earlier,), edges)
+            proof = ProofBuilder(later, earlier)
+            proof.add_real_time(earlier, later)
+            add_token_order(proof, later, earlier)
+            yield proof.build(TOKEN_NOT_INCREASING, message)
+
+
+def add_token_order(proof: ProofBuilder, older: Call, newer: Call) -> None:
+    """Add the edge which says that the acquire with the lower token must come first."""
+    label = (
+        f"Clients take turns in the order of their tokens. {proof.name(older)} got "
+        f"{format_zxid(_fencing_token(older))}, which is lower than {proof.name(newer)}'s "
+        f"{format_zxid(_fencing_token(newer))}."
+    )
+    proof.add_edge(older, newer, "required", label)
 
 
 def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
@@ -398,24 +425,25 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
             f"{format_process(first_acquire)} and {format_process(acquire)} both "
             f"{vocab.held_phrase} at {vocab.format_position(acquire)}"
         )
-        both = (
-            zxid_edge(first_acquire, acquire, vocab.position_edge),
-            zxid_edge(acquire, first_acquire, vocab.position_edge),
-        )
-        return Violation(vocab.two_holders_rule, message, acquire, (first_acquire,), both)
+        proof = vocab.start_proof(acquire, first_acquire)
+        proof.note_shared_position(first_acquire, acquire)
+        return proof.build(vocab.two_holders_rule, message)
     message = (
         f"{format_process(acquire)} {vocab.held_phrase} at {vocab.format_position(acquire)}, "
         f"though {format_process(first_acquire)}, which {vocab.held_short_phrase} from "
         f"{vocab.format_position(first_acquire)} on, {vocab.released_phrase} only "
         f"at {vocab.format_position(release)}"
     )
-    required = make_edge(release, acquire, "token", "the release must come first")
-    edges = (
-        zxid_edge(first_acquire, acquire, vocab.position_edge),
-        zxid_edge(acquire, release, vocab.position_edge),
-        required,
+    proof = vocab.start_proof(acquire, first_acquire, release)
+    proof.add_log_order(acquire, release)
+    label = (
+        f"In {proof.name(first_acquire)}, at {proof.cite_position(first_acquire)}, "
+        f"{format_process(first_acquire)} {vocab.acquired_phrase}. It "
+        f"{vocab.released_phrase} only in {proof.name(release)}, and {proof.name(acquire)} had to "
+        "wait for that."
     )
-    return Violation(vocab.two_holders_rule, message, acquire, (first_acquire, release), edges)
+    proof.add_edge(release, acquire, "required", label, [first_acquire])
+    return proof.build(vocab.two_holders_rule, message)
 
 
 def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
@@ -436,11 +464,10 @@ def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
             f"{high}, though the znode of {format_process(second)}, with the older token {low}, "
             f"still existed at {vocab.format_position(second)}"
         )
-        edges = (
-            zxid_edge(first, second, vocab.position_edge),
-            make_edge(second, first, "token", f"{low} is below {high}"),
-        )
-        yield Violation(vocab.two_holders_rule, message, first, (second,), edges)
+        proof = vocab.start_proof(first, second)
+        proof.add_log_order(first, second)
+        add_token_order(proof, second, first)
+        yield proof.build(vocab.two_holders_rule, message)
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
@@ -463,8 +490,11 @@ def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterat
         ]
     events.sort(key=lambda event: call_zxid(event[1]))
     for (new, earlier), (old, write) in find_regressions(events, lambda event: event[0].token):
-        if write is not old.acquire:
-            yield _explain_stale_write(old, write, new, earlier)
+        if write is old.acquire:
+            continue
+        # Without fencing, the new holder's acquire is enough to prove it.
+        is_acquire_enough = not fenced and 0 < call_zxid(new.acquire) < call_zxid(write)
+        yield _explain_stale_write(old, write, new, new.acquire if is_acquire_enough else earlier)
 
 
 def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier: Call) -> Violation:
@@ -476,31 +506,58 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
     vocab = old.vocab
     old_token = format_zxid(old.token)
     new_token = format_zxid(new.token)
+    proof = vocab.start_proof(write, old.acquire, new.acquire, earlier)
+    label = f"{proof.name(write)} relied on the token {old_token} from {proof.name(old.acquire)}. "
     if earlier is new.acquire:
-        evidence = (
+        newer_action = (
             f"{format_process(earlier)} had {vocab.held_short_phrase} with token {new_token} "
             f"since {vocab.format_position(earlier)}"
         )
-        edges = [zxid_edge(earlier, write, vocab.position_edge)]
+        label += (
+            f"That turn was over once another client {vocab.acquired_phrase}, in "
+            f"{proof.name(earlier)}, with the newer token {new_token}."
+        )
+        evidence = [old.acquire]
     else:
-        evidence = (
+        newer_action = (
             f"{formatting.describe_call(earlier)} with the newer token {new_token} had been "
             f"accepted at {vocab.format_position(earlier)}"
         )
-        edges = [
-            make_edge(new.acquire, earlier, "rt", f"token {new_token}"),
-            zxid_edge(earlier, write),
-        ]
-    edges.insert(0, make_edge(old.acquire, write, "rt", f"token {old_token}"))
-    edges.append(make_edge(write, new.acquire, "token", f"{old_token} is below {new_token}"))
+        label += (
+            f"{proof.name(earlier)} has the newer token {new_token} from "
+            f"{proof.name(new.acquire)}, so no write with the old token may follow it."
+        )
+        evidence = [old.acquire, new.acquire]
+
+    if earlier.position == write.position:
+        proof.note_shared_position(earlier, write)
+        proof.notes.append(label)
+    else:
+        proof.add_log_order(earlier, write)
+        proof.add_edge(write, earlier, "required", label, evidence)
     message = (
         f"{formatting.describe_call(write)} with token {old_token} was accepted "
-        f"at {vocab.format_position(write)}, though {evidence}: "
+        f"at {vocab.format_position(write)}, though {newer_action}: "
         f"{format_process(write)} {vocab.lost_phrase}"
     )
-    return Violation(
-        vocab.stale_write_rule, message, write, (old.acquire, new.acquire, earlier), edges
+    return explain_lost_session(proof, old, write, vocab.stale_write_rule, message)
+
+
+def explain_lost_session(
+    proof: ProofBuilder, tenure: LockTenure, write: Call, rule: ConsistencyRule, message: str
+) -> Violation:
+    """Build the violation for a former holder's `write`, with its pauses and its session's end."""
+    pauses = find_client_pauses(
+        call for call in tenure.writes if call.invoke.time <= write.invoke.time
     )
+    if end := tenure.session_end:
+        proof.events.append(end)
+        proof.notes.append(
+            f"Each turn lasts only as long as the client's session, which the servers end if the "
+            f"client is silent for too long. At {formatting.format_time(end.time)}, "
+            f"{format_process(write)} learned that its session had {end.value}."
+        )
+    return proof.build(rule, message, client_periods=pauses)
 
 
 class LockAtomicityChecker:
@@ -565,14 +622,50 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
             f"{interrupted.invoke.value} to {values.count(interrupted.invoke.value)} of "
             f"{len(values)} znodes, and no client repaired the partial update"
         )
-    edges = [make_edge(acquire, read, "rt", "held the lock")]
-    edges += [make_edge(call, read, "wr", str(call.invoke.value)) for call in writers]
     rule = ConsistencyRule(
         FindingCode.PARTIAL_UPDATE_VISIBLE,
         "partial update visible",
-        "a client that held the lock saw a partial update",
+        "a client that held the lock saw half of an update (atomicity)",
     )
-    return Violation(rule, message, read, (acquire, *writers), edges).with_rule_name
+    return _prove_partial_update(read, writers).build(rule, message).with_rule_name
+
+
+def _prove_partial_update(read: Call, writers: Sequence[Call]) -> ProofBuilder:
+    """Prove that `read` saw only a part of the last of `writers`, which wrote its values."""
+    if not writers:
+        return ProofBuilder(read)
+    newer = max(writers, key=invocation_order)
+    new_value = newer.invoke.value
+    older = next(
+        (
+            call
+            for call in writers
+            if call.is_ok and call.end_time < newer.invoke.time and call.invoke.value != new_value
+        ),
+        None,
+    )
+    if None in read.result:
+        proof = ProofBuilder(read, newer)
+        label = f"{proof.name(read)} found another znode still empty."
+        evidence = []
+    elif older:
+        proof = ProofBuilder(read, newer, older)
+        label = (
+            f"In another znode, {proof.name(read)} still found {older.invoke.value} from "
+            f"{proof.name(older)}, which finished before {proof.name(newer)} began."
+        )
+        evidence = [older]
+    else:
+        return ProofBuilder(read, *writers)
+    proof.add_edge(
+        newer,
+        read,
+        "wr",
+        f"{proof.name(newer)} must write {new_value} to all znodes, and {proof.name(read)} found "
+        f"{new_value} in one.",
+    )
+    proof.add_edge(read, newer, "rw", label, evidence)
+    return proof
 
 
 class LockProgressChecker:
@@ -630,13 +723,28 @@ class LockProgressChecker:
         )
         headline = (
             f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no "
-            "fault"
+            "fault (liveness)"
         )
         rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
-        fields = {"duration_ns": end - start}
-        return result_from_violations(
-            history, [Violation(rule, message, call, fields=fields)], data
+        proof = self._prove_idle_lock(history, call, start, end)
+        violation = proof.build(rule, message, fields={"duration_ns": end - start})
+        return result_from_violations(history, [violation], data)
+
+    def _prove_idle_lock(
+        self, history: History, waiter: Call, start: Nanos, end: Nanos
+    ) -> ProofBuilder:
+        """Show a client that waited from `start` to `end`, and the release that freed its lock."""
+        releases = [
+            call
+            for call in ok_calls(history.calls, self._vocab.release_op)
+            if values_equal(call.invoke.key, waiter.invoke.key) and call.end_time <= start
+        ]
+        proof = ProofBuilder(waiter, max(releases, key=completion_order, default=None))
+        proof.notes.append(
+            f"No client {self._vocab.held_phrase} from {formatting.format_time(start)} to "
+            f"{formatting.format_time(end)}."
         )
+        return proof
 
     def _longest_idle_spans(self, history: History) -> Iterator[tuple[Any, Interval, Call]]:
         """Yield the longest time for which clients waited for each lock while it was free.

@@ -34,14 +34,14 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
+from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
+    add_note,
     format_at_zxid,
     format_process,
-    make_edge,
     result_with_counts,
-    zxid_edge,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
@@ -51,18 +51,24 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 
 DUPLICATE_DELIVERY = ConsistencyRule(
-    FindingCode.DUPLICATE_DELIVERY, "taken twice", "the queue delivered an item twice"
+    FindingCode.DUPLICATE_DELIVERY,
+    "taken twice",
+    "the queue delivered an item twice (duplicate delivery)",
 )
 UNEXPECTED_ITEM = ConsistencyRule(
     FindingCode.ELEMENT_UNEXPECTED,
     "item never enqueued",
-    "the queue delivered an item that had not been enqueued",
+    "the queue delivered an item that had not been put into it (unexpected item)",
 )
 OUT_OF_ORDER = ConsistencyRule(
-    FindingCode.OUT_OF_ORDER_DELIVERY, "out of order", "items of the queue are out of order"
+    FindingCode.OUT_OF_ORDER_DELIVERY,
+    "out of order",
+    "items of the queue are out of order (first in, first out)",
 )
 ITEM_LOST = ConsistencyRule(
-    FindingCode.ELEMENT_LOST, "item lost", "the queue lost an acknowledged item"
+    FindingCode.ELEMENT_LOST,
+    "item lost",
+    "the queue passed over an item that it had accepted (lost item)",
 )
 
 EMPTY_QUEUE_ERROR = "no-node"
@@ -101,6 +107,7 @@ class QueueRecipeChecker:
             "unknown": sum(call.is_indeterminate for call in calls),
             "empty": sum(map(_is_empty_take, calls)),
         }
+        violations = add_note(violations, "Each result shows an item's [number, value].")
         return result_with_counts(history, violations, data, _find_unknown_reason(calls))
 
 
@@ -187,11 +194,14 @@ def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
                 f"{b.invoke.key}, "
             )
             message += f"{format_at_zxid(a)} and {format_at_zxid(b)}"
-            edges = (
-                make_edge(a, b, "order", f"took {label}"),
-                make_edge(b, a, "order", f"took {label}"),
-            )
-            yield Violation(DUPLICATE_DELIVERY, message, b, (a,), edges)
+            proof = ProofBuilder(b, a)
+            for source, target in ((a, b), (b, a)):
+                reason = (
+                    f"{proof.name(source)} still found {label} in the queue, and "
+                    f"{proof.name(target)} removed it."
+                )
+                proof.add_edge(source, target, "rw", reason)
+            yield proof.build(DUPLICATE_DELIVERY, message)
             break
 
 
@@ -207,12 +217,16 @@ def _find_unexpected_items(
     highest_before = index_max_before(ok_calls(puts.values(), "put"), _item_sort_key)
     for take in takes:
         put = puts.get(value_key(_item_value(take)))
+        proof = ProofBuilder(take, put)
         if put is None:
             reason = "which no client put"
+            proof.notes.append(f"No client tried to put {_item_value(take)} into this queue.")
         elif put.is_failed:
             reason = f"though the put by {format_process(put)} had failed"
         elif put.invoke.time > take.end_time:
             reason = f"which {format_process(put)} put only later"
+            proof.add_real_time(take, put)
+            _add_delivery(proof, put, take)
         elif put.is_ok and _item_number(put) != _item_number(take):
             reason = f"though {format_process(put)} had put it as item {_item_number(put)}"
         elif put.is_ok and 0 < call_zxid(take) <= call_zxid(put):
@@ -220,6 +234,8 @@ def _find_unexpected_items(
                 f"{format_at_zxid(take)}, though {format_process(put)} put it only "
                 f"{format_at_zxid(put)}"
             )
+            if _add_zxid_order(proof, take, put):
+                _add_delivery(proof, put, take)
         elif (
             put.is_indeterminate
             and (highest := highest_before(put))
@@ -229,17 +245,53 @@ def _find_unexpected_items(
                 f"though item {_item_sort_key(highest)} had already been put before "
                 f"{format_process(put)} began to put this value"
             )
+            proof = _prove_outdated_number(take, put, highest)
         else:
             continue
         message = (
             f"{format_process(take)} took {_item_value(take)} as item {_item_number(take)} of "
             f"queue {take.invoke.key}, "
         )
-        related = () if put is None else (put,)
-        edges = tuple(
-            make_edge(source, take, "taken", str(_item_value(take))) for source in related
-        )
-        yield Violation(UNEXPECTED_ITEM, message + reason, take, related, edges)
+        yield proof.build(UNEXPECTED_ITEM, message + reason)
+
+
+def _prove_outdated_number(take: Call, put: Call, highest: Call) -> ProofBuilder:
+    """Prove that the item of `put` has a lower number than that of an earlier put, `highest`.
+
+    `put` got no response, so only `take` shows its number.
+    """
+    proof = ProofBuilder(take, put, highest)
+    proof.add_real_time(highest, put)
+    label = (
+        f"{proof.name(take)} shows that {proof.name(put)} put item {_item_number(take)}. Items are "
+        f"numbered in order, and {proof.name(highest)} put item {_item_number(highest)}."
+    )
+    proof.add_edge(put, highest, "required", label, [take])
+    return proof
+
+
+def _add_delivery(proof: ProofBuilder, put: Call, take: Call) -> None:
+    label = f"{proof.name(take)} took {_item_value(take)}, which {proof.name(put)} put."
+    proof.add_edge(put, take, "wr", label)
+
+
+def _add_zxid_order(proof: ProofBuilder, first: Call, second: Call) -> bool:
+    """Add the edge from `first` to `second` and return True, unless they share their zxid."""
+    if first.position == second.position:
+        proof.note_shared_position(first, second)
+        return False
+    proof.add_log_order(first, second)
+    return True
+
+
+def _add_item_order(proof: ProofBuilder, lower: Call, higher: Call) -> None:
+    """Add the edge which says that the put or take of the lower number must come first."""
+    verb = "put" if lower.invoke.f == "put" else "taken"
+    label = (
+        f"Items are {verb} in the order of their numbers. {proof.name(lower)} has item "
+        f"{_item_number(lower)}, and {proof.name(higher)} has item {_item_number(higher)}."
+    )
+    proof.add_edge(lower, higher, "required", label)
 
 
 def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
@@ -253,13 +305,10 @@ def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
             f"{_format_action(call)}, though {_format_prior_action(highest)} the higher-numbered "
             f"item {_item_number(highest)} {format_at_zxid(highest)}"
         )
-        edges = (
-            zxid_edge(highest, call),
-            make_edge(
-                call, highest, "order", f"{_item_number(call)} is below {_item_number(highest)}"
-            ),
-        )
-        yield Violation(OUT_OF_ORDER, message, call, (highest,), edges)
+        proof = ProofBuilder(call, highest)
+        if _add_zxid_order(proof, highest, call):
+            _add_item_order(proof, call, highest)
+        yield proof.build(OUT_OF_ORDER, message)
 
 
 def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
@@ -275,10 +324,10 @@ def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
                 f"{_format_action(call)}, though {_format_prior_action(first)} item "
                 f"{_item_number(first)} {format_at_zxid(first)}"
             )
-            edges = (make_edge(first, call, "rt"), zxid_edge(call, first))
-            yield Violation(
-                OUT_OF_ORDER, f"{message} before that call began", call, (first,), edges
-            )
+            proof = ProofBuilder(call, first)
+            if _add_zxid_order(proof, call, first):
+                proof.add_real_time(first, call)
+            yield proof.build(OUT_OF_ORDER, f"{message} before that call began")
 
 
 def _find_lost_items(
@@ -305,7 +354,7 @@ def _find_lost_items(
         empty = next((call for call in empties if call.invoke.time > put.end_time), None)
         skipping = sort_by_completion(filter(None, (empty, first_take(item + 1))))
         if skipping and earliest_take > skipping[0].end_time:
-            yield _explain_skipped_item(put, skipping[0])
+            yield _explain_skipped_item(put, skipping[0], taken.get(item))
         elif item in taken and call_zxid(put):
             present = range(call_zxid(put), call_zxid(taken[item]))
             if empty := next((call for call in empties if call_zxid(call) in present), None):
@@ -321,32 +370,48 @@ def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
         f"{format_process(put)} put it, to "
         f"{format_zxid(take.position)}, when {format_process(take)} took it"
     )
-    required = make_edge(take, empty, "unseen", "the item must be taken first")
-    return Violation(
-        ITEM_LOST,
-        message,
-        empty,
-        (put, take),
-        (zxid_edge(put, empty), zxid_edge(empty, take), required),
+    proof = ProofBuilder(empty, put, take)
+    proof.add_log_order(empty, take)
+    _require_removal(proof, put, take, empty, f"at {proof.cite_position(put)}")
+    return proof.build(ITEM_LOST, message)
+
+
+def _require_removal(proof: ProofBuilder, put: Call, take: Call, empty: Call, when: str) -> None:
+    """Add the edge which says that `take` precedes `empty`. `when` says when `put` took effect."""
+    label = (
+        f"{proof.name(put)} had put item {_item_number(put)} {when}. {proof.name(empty)} can find "
+        f"the queue empty only after {proof.name(take)} has taken that item."
     )
+    proof.add_edge(take, empty, "required", label, [put])
 
 
-def _explain_skipped_item(put: Call, take: Call) -> Violation:
+def _explain_skipped_item(put: Call, take: Call, late_take: Call | None) -> Violation:
     """Build the violation for a take that missed the item added by `put`.
 
     The item was still in the queue, but `take` returned a later item or found the queue empty.
+    `late_take` is the take that returned the item afterwards, if any did.
     """
     if _is_empty_take(take):
         action = "found the queue empty"
-        order_edge = make_edge(put, take, "rt", "then the queue was empty")
     else:
         action = f"took the higher-numbered item {_item_number(take)}"
-        order_edge = make_edge(
-            put, take, "order", f"{_item_number(put)}, then {_item_number(take)}"
-        )
     message = (
         f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of queue "
         f"{put.invoke.key} {format_at_zxid(put)}, but {format_process(take)} {action}, and no "
         f"client had tried to take item {_item_number(put)} by then"
     )
-    return Violation(ITEM_LOST, message, take, (put,), (order_edge,))
+    if late_take is None:
+        proof = ProofBuilder(take, put)
+        proof.notes.append(
+            f"No client had tried to take item {_item_number(put)} when {proof.name(take)} "
+            "finished."
+        )
+    elif _is_empty_take(take):
+        proof = ProofBuilder(take, put, late_take)
+        proof.add_real_time(take, late_take)
+        _require_removal(proof, put, late_take, take, f"before {proof.name(take)} began")
+    else:
+        proof = ProofBuilder(take, late_take)
+        proof.add_real_time(take, late_take)
+        _add_item_order(proof, late_take, take)
+    return proof.build(ITEM_LOST, message)

@@ -39,6 +39,9 @@ EDGE_KINDS = {
     "ww": EdgeKind("the next one overwrote it", "version order", _BLACK),
     "rw": EdgeKind("did not see the next one's effect", "anti-dependency", RED),
     "zxid": EdgeKind("comes first in the servers' log", "zxid order", _BLACK),
+    "revision": EdgeKind("comes first in the servers' log", "revision order", _BLACK),
+    "older": EdgeKind("has an older value than the next one", "version order", RED),
+    "delivery": EdgeKind("reached the client first", "delivery order", _GREEN),
     "required": REQUIRED_ORDER,
 }
 

@@ -320,7 +320,8 @@ class _AnomalyTimeline:
     def _build_event_interval(self, event: Op) -> LaneInterval:
         x = self._scale(event.time)
         font = Font(9, _EVENT_COLOR, "bold")
-        label = self.items[event.index].label
+        item = self.items[event.index]
+        label = " · ".join(filter(None, (item.label, item.origin)))
         return LaneInterval(x, x, label, font, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT)
 
     def list_legend_entries(self) -> list[_LegendEntry]:

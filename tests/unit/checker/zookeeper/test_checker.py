@@ -186,8 +186,9 @@ def test_seeded_bug_is_reported_with_expected_anomaly(bug: str) -> None:
         for name in remaining.keys() & result.data["names"].keys():
             rule = remaining.pop(name)
             assert result.verdict == Verdict.INVALID and rule in result.data["violations"]
-            anomaly = result.anomalies[0]
-            assert anomaly.description.startswith(f"{anomaly.violation_label}: ")
+            assert (result.message or "").partition(": ")[0] in result.data["names"]
+            for anomaly in result.anomalies:
+                assert anomaly.description.startswith(f"{anomaly.violation_label}: ")
         if not remaining:
             return
     raise AssertionError(f"anomalies not reported in 25 runs: {remaining}")

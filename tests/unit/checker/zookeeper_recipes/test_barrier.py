@@ -113,7 +113,7 @@ def test_starting_before_all_invoked_enter_is_invalid():
     assert "only 1 of 2 participants had asked to enter: participant 2 had not" in str(
         result.message
     )
-    assert {edge.kind for edge in result.anomalies[0].edges} == {"rt", "barrier"}
+    assert {edge.kind for edge in result.anomalies[0].edges} == {"rt", "required"}
 
 
 def test_starting_at_zxid_before_all_entered_is_invalid():

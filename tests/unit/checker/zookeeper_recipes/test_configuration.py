@@ -108,10 +108,9 @@ def test_mixed_configuration_report_shows_both_configurations() -> None:
     )
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].f == "read"
-    assert sorted((e.kind, e.label) for e in anomaly.edges) == [
-        ("rw", "part 1 is not 2 yet"),
-        ("wr", "part 1 is 1"),
-        ("wr", "part 2 is 2"),
+    assert [(edge.kind, edge.label) for edge in anomaly.edges] == [
+        ("wr", "B wrote configuration 2, and A found it in part 2."),
+        ("rw", "B replaces all parts, but A still found the older configuration 1 in part 1."),
     ]
 
 

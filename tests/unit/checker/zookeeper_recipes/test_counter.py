@@ -132,8 +132,8 @@ def test_lost_update_report_shows_both_increments() -> None:
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].process == 1
     assert {(e.kind, history.ops[e.source].process) for e in anomaly.edges} == {
-        ("order", 0),
-        ("unseen", 1),
+        ("rw", 0),
+        ("rw", 1),
     }
 
 

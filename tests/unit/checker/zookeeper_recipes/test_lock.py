@@ -73,7 +73,7 @@ def test_stale_token_write_after_newer_write_is_reported():
     )
     anomaly = result.anomalies[0]
     assert history.ops[anomaly.violating_op].value == 3
-    assert {e.kind for e in anomaly.edges} == {"rt", "order", "token"}
+    assert [edge.kind for edge in anomaly.edges] == ["zxid", "required"]
 
 
 def test_write_with_an_older_token_at_the_zxid_of_a_newer_write_is_invalid():

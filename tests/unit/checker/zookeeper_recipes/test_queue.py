@@ -157,7 +157,7 @@ def test_duplicate_take_report_shows_both_takes() -> None:
     )
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].process == 1 and {e.kind for e in anomaly.edges} == {
-        "order"
+        "rw"
     }
 
 
