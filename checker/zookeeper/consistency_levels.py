@@ -5,8 +5,8 @@ consistency), sequential consistency, and the session guarantees. Each implies t
 
 Linearizability is checked by the register checker if the history has only register operations, and
 by zxid otherwise. Sequential consistency follows from the zxid order if only real-time rules were
-violated; otherwise a bounded search decides it. The session guarantees are checked if the written
-values are unique.
+violated; otherwise a bounded search decides it. The session guarantees are violated if the zxids of
+a session go back. Otherwise they are checked by the values, if the written values are unique.
 """
 
 from __future__ import annotations
@@ -25,10 +25,16 @@ from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.checker.zookeeper.log_replay import UPDATE_TYPES
 from weaklink.checker.zookeeper.order_search import MAX_CONFIGS, check_by_search
-from weaklink.checker.zookeeper.request import READ, ZooKeeperCall, format_request_origin
+from weaklink.checker.zookeeper.request import (
+    READ,
+    SYNC,
+    WRITE,
+    ZooKeeperCall,
+    format_request_origin,
+)
 from weaklink.checker.zookeeper.session_order import REGISTER_OPS, SessionChains
 from weaklink.checker.zookeeper.tree_model import CHILD, DATA_EVENTS, DELETED, ReplayTree
-from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
+from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, group_by_session
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Detail, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
@@ -47,7 +53,10 @@ ORDER_CLAUSES = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})
 REAL_TIME_CLAUSES = frozenset({"Z1", "Z4", "Z5"})
 # The only violation of Z1 after which the zxids do not define a sequential order.
 ZXID_REUSED = ConsistencyRule(
-    FindingCode.ZXID_REUSED, "zxid used twice", "two writes were given the same zxid", "Z1"
+    FindingCode.ZXID_REUSED,
+    "zxid used twice",
+    "two writes were given the same position in the log (zxid)",
+    "Z1",
 )
 MAX_FALLBACK_CONFIGS = 3000  # The search limit once the zxids have shown a violation.
 
@@ -143,7 +152,7 @@ def _check_levels(
     """
     if zk_result.verdict == Verdict.VALID:
         return _check_linearizable(index, budget), zk_result, zk_result, zk_result
-    session = check_session_guarantees(index, budget)
+    session = _check_session_zxids(zk_result, index) or check_session_guarantees(index, budget)
     sequential = (
         session
         if session.verdict == Verdict.INVALID
@@ -155,6 +164,29 @@ def _check_levels(
         sequential,
         sequential if sequential.verdict == Verdict.VALID else session,
     )
+
+
+def _check_session_zxids(
+    zk_result: CheckResult, index: ZooKeeperHistoryIndex
+) -> CheckResult | None:
+    """Return an invalid result if the zxids or the log show a request out of its session's order.
+
+    A zxid is part of a reply. It orders states that the values alone do not, such as those of two
+    different znodes. A sync is exempt, because it neither reads nor writes.
+    """
+    for finding in zk_result.findings:
+        if finding.code == FindingCode.SESSION_WRITE_SKIPPED:
+            return CheckResult.invalid(finding)
+    for chain in group_by_session(index):
+        for first, second in pairwise(req for req in chain if req.kind != SYNC):
+            is_same_state = second.kind == READ and second.position == first.position
+            if call_zxid(second) <= call_zxid(first) and not is_same_state:
+                pattern = (first.kind == WRITE, second.kind == WRITE)
+                names = [name for name, kinds in SESSION_GUARANTEES.items() if kinds == pattern]
+                message = f"{names[0]} does not hold"
+                finding = FindingCode.NO_VALID_ORDER.finding(message, guarantees=names)
+                return CheckResult.invalid(finding)
+    return None
 
 
 def _infer_linearizability(zk_result: CheckResult) -> CheckResult:
@@ -316,7 +348,8 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
     reveal the order.
 
     Locations to which a value was written twice are ignored, as are rejected requests and the
-    existence of znodes.
+    existence and children of znodes. With such locations, or with znodes, the verdict is therefore
+    unknown if no violation is found.
     """
     if index.foreign_ops:
         message = (
@@ -360,17 +393,7 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
 
     locations = [list(by_chain.values()) for by_chain in accesses.values()]
     if all(_has_version_order(sessions, pairwise) for sessions in locations):
-        if not ambiguous:
-            return CheckResult(
-                Verdict.VALID, None, dict.fromkeys(SESSION_GUARANTEES, Verdict.VALID)
-            )
-        message = (
-            f"the same value was written more than once to {len(ambiguous)} location(s), so reads "
-            "cannot be matched to writes"
-        )
-        return CheckResult.unknown(
-            FindingCode.AMBIGUOUS_HISTORY.finding(message, count=len(ambiguous))
-        )
+        return _conclude_without_violation(chains, len(ambiguous))
 
     verdicts = {
         name: _check_guarantee(locations, is_write, budget)
@@ -382,6 +405,21 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
     return CheckResult.invalid(
         FindingCode.NO_VALID_ORDER.finding(message, guarantees=violated), verdicts
     )
+
+
+def _conclude_without_violation(chains: SessionChains, ambiguous_count: int) -> CheckResult:
+    """Return the verdict on the session guarantees if the values that were compared obey them."""
+    if ambiguous_count:
+        message = (
+            f"the same value was written more than once to {ambiguous_count} location(s), so reads "
+            "cannot be matched to writes"
+        )
+        finding = FindingCode.AMBIGUOUS_HISTORY.finding(message, count=ambiguous_count)
+        return CheckResult.unknown(finding)
+    if not chains.registers_only:
+        message = "only the data of znodes was compared, not their existence or their children"
+        return CheckResult.unknown(FindingCode.AMBIGUOUS_HISTORY.finding(message))
+    return CheckResult(Verdict.VALID, None, dict.fromkeys(SESSION_GUARANTEES, Verdict.VALID))
 
 
 def _check_guarantee(

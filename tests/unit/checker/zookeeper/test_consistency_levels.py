@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders.histories import build_history, ok_op
+from tests.support.builders.histories import build_history, keyed_op, ok_op
 from tests.support.fakes.zookeeper_ensemble import FakeZkEnsemble
 from tests.support.oracles.zookeeper_order import random_history
 from tests.support.seeds import Seeds
@@ -378,3 +378,26 @@ def test_broken_session_guarantees_need_no_search(monkeypatch: pytest.MonkeyPatc
     history = build_history(write_op(0, 0, 5), read_op(2, 0, 5), read_op(4, 0, None))
     models = ZooKeeperChecker().check(history, UNLIMITED).data["models"]
     assert models["sequential"] == models["session guarantees"] == "invalid"
+
+
+def test_session_whose_zxids_go_back_violates_the_session_guarantees() -> None:
+    """The two reads are of different keys, so their values alone show nothing."""
+    history = build_history(
+        ok_op(0, 1, 0, "write", 1, key="x", position=1),
+        ok_op(2, 3, 0, "write", 2, key="y", position=2),
+        ok_op(4, 5, 1, "read", 2, key="y", position=2),
+        ok_op(6, 7, 1, "read", 1, key="x", position=1),
+    )
+    result = ZooKeeperChecker().check(history, UNLIMITED)
+    assert result.has_code("non-monotonic-read")
+    assert result.data["statement"] == "not even the session guarantees hold"
+    assert result.data["violated_levels"]["session guarantees"] == "monotonic reads does not hold"
+
+
+def test_session_guarantees_are_not_claimed_for_a_client_that_misses_its_own_znode() -> None:
+    history = build_history(
+        keyed_op(0, 1, 0, "create", ["/a", 1], ["/a", {}]), keyed_op(2, 3, 0, "exists", "/a", None)
+    )
+    result = ZooKeeperChecker().check(history, UNLIMITED)
+    assert result.verdict == "invalid"
+    assert result.data["models"]["session guarantees"] != "valid"
