@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from tests.support.oracles.drawn_coordination import draw, find_flaws, select
+from tests.support.oracles.recipe_proofs import LockRules
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.history.history import History
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import list_plans_in
 from weaklink.harness.runner.run import run_plan
@@ -42,3 +47,22 @@ def test_recipe_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> No
         outcome = run_plan(plan, RunOptions(started=STARTED))
         assert not {name: result for name, result in outcome.results.items() if result.exit_code}
         assert outcome.results["stats"].data["count"] <= MAX_OPS
+
+
+def test_stale_write_shows_two_clients_and_the_pause_and_expiry_of_the_first() -> None:
+    checked: list[tuple[History, Mapping[str, CheckResult]]] = []
+    plan = load_plan(ROOT / "plans/zookeeper/recipes/lock-no-fencing.yaml")
+    options = RunOptions(on_checked=lambda history, results: checked.append((history, results)))
+    run_plan(replace(plan, seed=0, driver=DriverMode.SIM), options)
+    ((history, results),) = checked
+    (anomaly,) = results["lock"].anomalies
+    drawing = draw(anomaly, history)
+    assert drawing.arrows and not find_flaws(drawing, LockRules(fenced=False))
+
+    (write,) = select(drawing.ops, "write")
+    old, new = sorted(select(drawing.ops, "acquire"), key=lambda op: op.result["token"])
+    (pause,) = anomaly.client_periods
+    (expiry,) = drawing.events
+    assert pause.process == old.process == write.process != new.process
+    assert write.start <= pause.start < new.end < pause.end <= write.end
+    assert (expiry.argument, expiry.session) == ("expired", old.session)
