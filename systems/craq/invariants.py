@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.contracts.state_machine import NodeStateMachine
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain_replica import ChainReplica
 from weaklink.systems.craq.cluster_config import (
@@ -538,7 +539,8 @@ def describe_entry(entry: ChainEntry) -> str:
     if entry.error:
         parts.append(f"error {entry.error!r}")
     writes = ", ".join(
-        f"{write.key}={write.value!r} as version {write.version}" for write in entry.writes
+        f"{write.key}={format_value(write.value)} as version {write.version}"
+        for write in entry.writes
     )
     parts.append(f"writes {writes or 'nothing'}")
     return f"entry {entry.seq} ({'; '.join(parts)})"

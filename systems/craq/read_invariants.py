@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain_replica import ChainReplica
 from weaklink.systems.craq.cluster_config import ClusterLayout
@@ -65,8 +66,8 @@ class KeyVersionInvariant:
             clean = store.versions_by_key.get(write.key)
             if clean is None or clean.version != write.version or clean.value != write.value:
                 raise InvariantViolationError(
-                    f"{node.node_id} has last committed {write.key}={write.value!r} as version "
-                    f"{write.version}, but that is not the key's clean version",
+                    f"{node.node_id} has last committed {write.key}={format_value(write.value)} "
+                    f"as version {write.version}, but that is not the key's clean version",
                     code="craq-clean-version-mismatch",
                     node=node.node_id,
                 )

@@ -13,6 +13,7 @@ import pytest
 
 import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
+from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.runner.building.build import load_plan
@@ -57,7 +58,6 @@ def test_leader_is_no_bottleneck_if_only_the_links_are_limited() -> None:
     assert figures.total.throughput == pytest.approx(VALUES_PER_SECOND, rel=0.05)
 
 
-@NIGHT_ONLY
 def test_chain_does_not_resend_what_is_only_slow() -> None:
     """The first acknowledgment reaches the head after 0.5 s, long after its resend timeout."""
     overrides = ("driver_options.bandwidth=10Mbit", "time_limit=30s")
@@ -91,11 +91,32 @@ def test_system_with_large_values_recovers_from_a_fault(system: Any, fault: Any)
     measure(plan, *overrides)
 
 
-@NIGHT_ONLY
 def test_checker_finds_a_bug_behind_large_values() -> None:
     overrides = ("system.bug=promote-keeps-dirty", "driver_options.invariants=false")
     result = weaklink.run("craq-kill-tail", "workload.value_size=100KB", *overrides)
     assert result.results["linearizable"].verdict == "invalid"
+
+
+def test_violated_invariant_does_not_quote_a_whole_value() -> None:
+    overrides = ("workload.value_size=10KB", "driver_options.bandwidth=1Gbit")
+    result = weaklink.run("craq-kill-tail", "system.bug=promote-keeps-dirty", *overrides)
+    assert "has last committed" in result.summary
+    assert len(result.summary) < 2000
+
+
+@pytest.mark.live
+def test_live_run_has_large_values_and_a_share_of_reads_that_ask_the_tail() -> None:
+    plan = {
+        "system": {"name": "craq", "managers": 1, "ensemble": 0, "timeout": "10s"},
+        "workload": {"name": "register", "keys": 1, "value_size": "10KB"},
+        "driver": "live",
+        "driver_options": {"bandwidth": "4Mbit"},
+        "rate": "unlimited",
+        "time_limit": "5s",
+    }
+    figures = measure(plan)
+    assert figures.asked_tail > 0
+    assert figures.operations["write"].p50_ns > 3 * 20 * MS  # Three hops of 20.48 ms.
 
 
 @pytest.mark.parametrize("system", ["craq", "raft", "zookeeper"])
